@@ -14,44 +14,58 @@ import (
 // Most calls are decided from memory, by the circuit's *view*: what a node of the cluster last told
 // this client to do. The view says to admit all calls, to admit none, or to ask for a permit. Nine
 // checks run in a fixed order, and the first that admits or rejects the call ends the decision. The
-// numbers in the comments below are those of "Decide" in docs/internals/protocol.md.
+// comments below have the numbers of the checks:
+//   - 1. A call that begins inside a probe of the same circuit is admitted.
+//   - 2. If there is no current view, the call waits for one.
+//   - 3. If the offline breaker is in use, it decides.
+//   - 4. During a hold, the call waits.
+//   - 5. An open circuit rejects the call.
+//   - 6. A half-open circuit admits the call only with a permit.
+//   - 7. Shedding or the limit of an adaptive circuit can reject the call.
+//   - 8. A ramp can reject the call.
+//   - 9. Otherwise the call is admitted.
 //
-// A call can have to wait for the cluster, but it must keep most of its time. For example, a call
-// with a timeout of 200 ms waits for at most 20 ms for a view or for the end of a hold, and 50 ms
-// for a permit. No such wait is longer than the acquire timeout, which is 1 s by default.
+// A call can have to wait for the cluster, but it must keep most of its time. So it waits for at
+// most a tenth of its timeout for a view or for the end of a hold, and a quarter for a permit. With
+// a timeout of 200 ms, these are 20 ms and 50 ms. No such wait is longer than the acquire timeout,
+// a setting that is 1 s by default.
 //
 // Terms:
-//   - gate: all that this process knows about one circuit. It admits or rejects that circuit's
-//     calls.
-//   - grant: the terms under which a call was admitted: its generation, and its permit if it is a
-//     probe.
+//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
+//     the calls of that circuit.
+//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
+//     and whether the call is a probe.
 //   - probe: a real call that tests whether the dependency is back, while the circuit is half-open.
-//   - permit: the cluster's permission for one probe.
-//   - sibling: a call that begins together with a probe of its circuit, before that probe is 100 ms
-//     old.
-//   - hold: calls wait for the cluster's answer, because this process has just reported failures
-//     that can open the circuit.
-//   - offline breaker: the breaker in this process that decides while the cluster cannot, or during
-//     a suspension.
-//   - heard mode: an operator's order to reject or admit all calls, as told by a node without a
-//     quorum.
+//   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
+//   - sibling: a call that begins before a probe of its circuit has run for 100 ms, as in a group
+//     of parallel calls.
+//   - hold: a short wait of all new calls. It begins when the failures of this process are enough
+//     to open the circuit, and ends when the cluster has answered their report.
+//   - offline breaker: an ordinary breaker in this process. It decides while the cluster cannot,
+//     and while the cluster has suspended this client because only its calls fail.
+//   - heard mode: an operator's order to reject or admit all calls, which the client has learned
+//     from a node that is cut off from the majority. It applies only if no other node can decide.
 //   - shedding: an adaptive circuit rejects a part of the calls, because its dependency is
 //     overloaded or down.
-//   - limit: how many calls this client may run at a time while the dependency is overloaded.
-//   - ramp: after a closing, the share of admitted calls rises gradually to all.
+//   - limit: how many calls of an adaptive circuit this client may run at a time while the
+//     dependency is overloaded.
+//   - ramp: after a circuit has closed, the share of admitted calls rises gradually to all.
+//   - ticket: what the client remembers about one call, from its admission to its end.
+//   - slow call: a call that runs for longer than the policy's slow_call_duration.
 
 // A call waits for at most a tenth of its time for a view or a hold, and a quarter for a permit.
 const viewPart, permitPart = 10, 4
 
-// waitLimits say until when one call waits.
+// waitLimits say until when one call waits for a view, for the end of a hold, and for a permit.
 type waitLimits struct{ view, hold, permit base.Instant }
 
 // A caller is a call that asks for admission.
 type caller struct {
 	waitLimits
 	askedAt base.Instant
-	// For a sibling that waits for its probe: from overdueAt on it may pass without a permit, and
-	// at giveUpAt it is rejected. awaitsProbe says that the call is in that wait now.
+	// A sibling can wait for the end of its probe, and awaitsProbe says that it does so now. From
+	// overdueAt on, it has waited too long and may be admitted without a permit. If it still waits
+	// at giveUpAt, it is rejected.
 	overdueAt, giveUpAt base.Instant
 	awaitsProbe         bool
 	// The call inside which this call has begun, or nil.
@@ -84,25 +98,27 @@ func newWaitLimits(ctx context.Context, timeout, longest time.Duration, now base
 	short := now.Add(min(longest, available/viewPart))
 	limits := waitLimits{view: short, hold: short, permit: now.Add(min(longest, available/permitPart))}
 	if _, hasDeadline := ctx.Deadline(); !hasDeadline && ctx.Done() != nil {
-		// The context can hide a deadline: a server cancels it when its own client times out.
+		// A context that can be cancelled may have a deadline that it does not state. For example,
+		// a server cancels it when the sender of the request gives up. So wait less.
 		limits.view = min(short, now.Add(longest/4))
 	}
 	return limits
 }
 
-// Admit decides about a call. If it returns nil, it has filled the empty ticket t, which the caller
-// later gives to End. The caller provides the ticket, because a copy would slow each call. timeout
-// limits the call, or is 0. The error comes from Environment.NewError, or is that of ctx.
+// Admit decides about a call. If the call is admitted, Admit returns nil and fills the empty ticket
+// t. The code that runs the call later gives t to End. t is a parameter because a returned copy
+// would slow each call. timeout is the call's timeout, or 0 if it has none. The error comes from
+// Environment.NewError, or is that of ctx.
 //
-// Admit makes check 1, which needs no lock, and does the waiting. Its fast paths use cached results
-// of the checks, which Gate.refresh keeps current.
+// Admit makes check 1, which needs no lock, and does the waiting. Most calls need no further check,
+// because the gate has cached the result. Gate.refresh keeps those caches current.
 func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) error {
 	now, stalls := base.Now(), g.env.Stalls
 	t.askedAt, t.AdmittedAt, t.stalled, t.successes = now, now, stalls.Before(now), g.allSuccesses.Load()
 	if stalls.LatestPause() != g.lastPause.Load() {
 		g.update(func(base.Instant) {})
 	}
-	// A cached result: step 9.
+	// The cached result of check 9: all calls are admitted.
 	if t.grant = g.fast.Load(); t.grant != nil {
 		if g.load.isCounted() {
 			g.takeSlot(ctx, t, g.outerOf(ctx), timeout)
@@ -115,7 +131,7 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 		t.grant = nestedGrant
 		return nil
 	}
-	// A cached result: step 5.
+	// The cached result of check 5: all calls are rejected.
 	if now < base.Instant(g.fastRejectionUntil.Load()) {
 		g.rejections.Add(1)
 		return g.fastRejection.Load().(error)
@@ -123,7 +139,8 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 	call := newCaller(ctx, timeout, g.env.Settings.AcquireTimeout, outer, now)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	// A cached result: step 9, for a call that is timed.
+	// The cached result of check 9, if the policy counts slow calls. The timer of such a call needs
+	// the lock.
 	if g.quiet != nil {
 		g.start(ctx, t, g.quiet, outer, timeout)
 		return nil
@@ -141,7 +158,10 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 			return nil
 		} else if waitUntil == 0 {
 			if hasAwaitedProbe {
-				t.AdmittedAt = t.askedAt // The wait has delayed this rejection, so its time proves nothing.
+				// The gate compares the time of a rejection with that of a probe's cancellation, to
+				// see if one has caused the other. The wait has delayed this rejection, so the time
+				// of asking is used instead.
+				t.AdmittedAt = t.askedAt
 			}
 			return g.countRejection(now)
 		}
@@ -171,7 +191,7 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 // g.rejection says why.
 func (g *Gate) decide(now base.Instant, call *caller) (*grant, base.Instant) {
 	v := &g.view
-	// 2. View. refresh lets a heard mode take its place.
+	// 2. View. If none comes, refresh applies the heard mode, if there is one.
 	if until := g.awaitView(now, call); now < until {
 		return nil, until
 	}
@@ -202,7 +222,8 @@ func (g *Gate) decide(now base.Instant, call *caller) (*grant, base.Instant) {
 	// 6. Half-open.
 	case v.admit == base.AdmitAsk:
 		return g.decideProbe(now, call)
-	// 7. Shedding and limit.
+	// 7. Shedding and limit. A call inside another running call of this circuit passes with that
+	// outer call, and does not count against the limit.
 	case v.shedding != nil && call.outer.sharesSlot():
 		return g.current, 0
 	case v.limit != nil && !g.load.admits(now), v.limit == nil && v.shedding != nil && rand.Float64() >= v.shedding.Share:

@@ -18,7 +18,8 @@ import (
 
 // This file has the state of a gate, and keeps its cached decisions current.
 //
-// A gate normally obeys the circuit's view. For example, while the view says to admit all calls,
+// A gate normally obeys the circuit's view. It caches the most frequent decisions, so that most
+// calls take a *fast path* without the checks. For example, while the view says to admit all calls,
 // Admit reads one atomic pointer and returns. When the cluster opens the circuit, a new view
 // arrives, refresh clears that pointer, and calls are rejected. If the cluster is lost for 3 s (by
 // default), the gate's offline breaker decides instead.
@@ -26,26 +27,34 @@ import (
 // Terms:
 //   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
 //     and when to report them.
-//   - stream: a connection on which a node sends each new view at once.
-//   - generation: a number that the cluster raises when a circuit changes its state or stops the
-//     fleet. A call belongs to the generation that has admitted it.
-//   - grant: the terms under which a call was admitted: its generation, and its permit if it is a
-//     probe.
+//   - stream: a connection on which a node sends each change of a circuit at once.
+//   - generation: a number that the cluster raises when a circuit changes its state, and when an
+//     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in which
+//     it was admitted.
+//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
+//     and whether the call is a probe.
 //   - probe: a real call that tests whether the dependency is back, while the circuit is half-open.
-//   - permit: the cluster's permission for one probe.
-//   - hold: calls wait for the cluster's answer, because this process has just reported failures
-//     that can open the circuit.
-//   - offline breaker: the breaker in this process that decides while the cluster cannot, or during
-//     a suspension.
+//   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
+//   - hold: a short wait of all new calls. It begins when the failures of this process are enough
+//     to open the circuit, and ends when the cluster has answered their report.
+//   - offline breaker: an ordinary breaker in this process. It decides while the cluster cannot,
+//     and while the cluster has suspended this client because only its calls fail.
 //   - suspension: the cluster tells this client to reject its own calls, because they fail while
 //     those of other clients succeed.
-//   - item: the part of a report that has outcomes of one circuit and one generation.
-//   - sampled call: one of a random share of calls that is reported at once. In a large fleet, only
-//     these count for failures in a row.
+//   - item: one entry of a report. It has the added-up outcomes of some calls of one circuit.
+//   - sampled call: in a large fleet, a client picks a random share of its calls, and reports those
+//     at once. Only these sampled calls count for failures in a row.
 //   - pause: the process has stood still for 3 s or more. The client then distrusts its views and
 //     its running calls.
-//   - own breaker: a model of the breaker that this process would have without Brama. It only says
-//     when that breaker would probe.
+//   - mode: an operator's order to reject all calls of a circuit, or to admit all.
+//   - own breaker: a model of the breaker that this process would have without Brama. It rejects no
+//     call. The client uses it to choose when to test the dependency without the cluster.
+//   - quorum: a node has a quorum while it is in touch with a majority of the nodes. Only then are
+//     its answers sure to be current.
+//   - revision: a number that rises with each change in the cluster. Of two views, the one with the
+//     higher revision is newer.
+//   - early report: a report that is sent at once, because an outcome can change a decision.
+//   - slow call: a call that runs for longer than the policy's slow_call_duration.
 
 // A Gate is all that one process knows about one circuit. decide.go admits its calls, recorder.go
 // counts their ends, and sync.go has what concerns the cluster.
@@ -55,7 +64,8 @@ import (
 type Gate struct {
 	env  *Environment
 	name base.Name
-	// fast is set while calls need neither a decision nor timing. Then admission takes no lock.
+	// fast is the grant that each call gets without the lock. It is nil unless all calls are
+	// admitted and the policy counts no slow calls, which would need timers.
 	fast atomic.Pointer[grant]
 	// While the cluster rejects all calls, each gets the error in fastRejection without the lock,
 	// until the instant fastRejectionUntil. Later calls take the lock, because they must update the
@@ -64,9 +74,12 @@ type Gate struct {
 	fastRejectionUntil atomic.Int64
 	// The rejected calls that are in no item yet.
 	rejections atomic.Uint64
-	// The last pause of the process that the fast paths have taken into account.
+	// The last pause that the gate has handled. This copy of settledPause can be read without the
+	// lock.
 	lastPause atomic.Pointer[base.Pause]
-	// These two let a nested call of the same circuit pass with its outer call: see inner_calls.go.
+	// A call that begins inside another call of the same circuit passes with that outer call.
+	// goroutines finds the outer call if the context does not name it. terms says how many inner
+	// calls may fail before they stop passing in that way.
 	goroutines markedGoroutines
 	terms      atomic.Pointer[sharingTerms]
 
@@ -75,54 +88,74 @@ type Gate struct {
 	allSuccesses atomic.Uint64
 	// The grant that all calls of this generation get, except probes.
 	current *grant
-	// quiet equals current while calls need no decision and successes only need counting. Otherwise
-	// it is nil.
+	// quiet equals current while the circuit is healthy: all calls are admitted, and a success only
+	// needs to raise the counter successes. Otherwise quiet is nil.
 	quiet *grant
 	// The successes of the quiet grant that are in no item yet, and the time of the first.
 	successes      uint64
 	successesSince base.Instant
-	// room is how many successes may be counted in that way. share is the probability that a
-	// success is sampled.
+	// room is the highest value that the counter successes may reach. Further successes take the
+	// general path, which does all the work for each call. share is the probability that a success
+	// is sampled.
 	room  uint64
 	share float64
-	// steady says that calls need no decision. streak is the fast path of their ends after a
-	// failure.
+	// steady says that all calls are admitted without a check, even if some have failed. streak is
+	// a fast path that counts the outcomes of such calls after a failure.
 	steady bool
 	streak streak
 
-	view      view
-	report    base.Reporting
-	streamed  bool         // A stream has sent report, and still runs.
-	offlineAt base.Instant // Never while there is a stream.
+	view view
+	// What the node has said about which outcomes to report, and when.
+	report base.Reporting
+	// The field report has come from a stream, and that stream still runs.
+	streamed bool
+	// From this time on, the client counts as offline. It is Never while a stream works.
+	offlineAt base.Instant
 	// After a pause of the process, the view can be out of date. So calls wait for a new stream
 	// until this time.
-	staleUntil   base.Instant
+	staleUntil base.Instant
+	// The last pause that the gate has handled.
 	settledPause *base.Pause
-	breaker      *offlineBreaker
-	own          ownBreaker
-	outcomes     outcomes
-	hurried      Urgency // What the reporter was told since it took the outcomes.
-	timed        timedCalls
-	load         load
-	backlog      backlog
-	advice       advice
-	backoff      backoff // After a rejection by the view. The breaker has its own.
-	runs         []run
-	// With report.Rates: the calls of this generation, and when their rate causes the next report.
+	// The offline breaker, or nil while the view decides.
+	breaker *offlineBreaker
+	own     ownBreaker
+	// The outcomes that wait for a report.
+	outcomes outcomes
+	// The kinds of early reports that the gate has asked for since its last report.
+	hurried Urgency
+	// The running calls that can still become slow.
+	timed timedCalls
+	// Counts the running calls of an adaptive circuit, and applies its limit.
+	load load
+	// backlog computes the time to retry for calls that an adaptive circuit rejects. advice
+	// computes it for calls that are rejected after an open period.
+	backlog backlog
+	advice  advice
+	// How long a consumer of a queue should wait after the view has rejected a call. The offline
+	// breaker has a separate backoff.
+	backoff backoff
+	// The failures in a row of this process.
+	runs []run
+	// For a policy with a failure rate, recent has the latest calls of this generation. If they
+	// reach that rate, the gate asks for a report at rateReportAt.
 	recent       window
 	rateReportAt base.Instant
 	// Outcomes from before this time must not open the circuit.
-	recoveredAt       base.Instant
+	recoveredAt base.Instant
+	// The next success must be reported at once.
 	reportNextSuccess bool
 
-	// What the gate needs while no node with a quorum answers: see heard_mode.go and
-	// offline_calls.go.
-	search       NodeSearch // nil without a watcher.
+	// These fields serve while no node with a quorum answers. search looks for such a node, and is
+	// nil if no part of the client fetches views. heard has the mode that other nodes have told.
+	// offlineCalls remembers a recovery of the dependency that the cluster has not seen.
+	search       NodeSearch
 	heard        heardMode
 	offlineCalls offlineCalls
 
-	// The hold: when it is overdue, its last failure, and whether its report is on the way.
-	holdUntil  base.Instant // Never without a hold.
+	// If the cluster has not answered a hold by holdUntil, the offline breaker takes over. That
+	// time is Never without a hold. holdReason is the text of the failure that began the hold.
+	// holdSent says that the report of that failure is on its way.
+	holdUntil  base.Instant
 	holdReason string
 	holdSent   bool
 
@@ -130,8 +163,7 @@ type Gate struct {
 	suspended      bool
 	lastSuspension uint64
 
-	// The requests for permits: see permits.go. One runs while acquiring, and none begins before
-	// askAt.
+	// acquiring says that a request for a permit is running. No request begins before askAt.
 	acquiring bool
 	answers   uint64 // The requests for a permit that have ended.
 	permit    *grant // Granted, and not yet taken by a call.
@@ -140,24 +172,30 @@ type Gate struct {
 	unansweredAt base.Instant
 	// The probes with a permit of the current generation.
 	probes *probes
-	// How often probes were cancelled after the rejection of a parallel call, but not clearly
-	// because of it: see siblings.go.
+	// The rejection of a parallel call can make the program cancel a probe. lateRounds counts the
+	// cancellations that followed such a rejection too late to prove that.
 	lateRounds int
 
-	// How the circuit is created in the cluster: see registration.go.
-	registration   Registration
-	seen           uint64
-	unregistered   bool
-	registerAt     base.Instant
+	// What the program has declared about the circuit. The client registers it in the cluster.
+	registration Registration
+	// The revision of the last view in which the circuit existed.
+	seen uint64
+	// Somebody has removed the circuit on purpose, so a call must not register it again.
+	unregistered bool
+	// After a refused registration, the next attempt waits until this time.
+	registerAt base.Instant
+	// Until this time, calls wait for the view that answers a registration. 0 if none has begun.
 	awaitViewUntil base.Instant
 	// The cluster has answered a registration that replaces the circuit's policy with the declared
 	// one. Later registrations do not ask for that again.
 	hasFollowed bool
-	// The last view of the cluster was that of a missing circuit.
+	// The last view has said that the cluster does not have the circuit.
 	wasMissing bool
-	// The kinds of the notes about the policy that the log has.
+	// If the declared policy does not apply, the node sends a note that says why. These kinds of
+	// notes are logged already.
 	noted []string
 
+	// Wakes the waiting calls, so that they are decided again.
 	changes  base.Broadcast
 	state    base.State
 	onChange StateListener
@@ -166,7 +204,8 @@ type Gate struct {
 	rejectionError error
 	// A call was rejected since the circuit last admitted all.
 	rejecting bool
-	logged    loggedCircuit
+	// What the log has said about the rejections of this circuit.
+	logged loggedCircuit
 }
 
 // A StateListener follows each change of a gate's state. It runs with the lock of that gate held.
@@ -191,8 +230,8 @@ func NewGate(env *Environment, circuit base.Name, declared Registration, onChang
 // Name identifies the circuit. It needs no lock.
 func (g *Gate) Name() base.Name { return g.name }
 
-// ReportsLoad reports whether the view has report.load, as that of an adaptive circuit does. It
-// needs no lock.
+// ReportsLoad reports whether the node asks for the number and the durations of running calls, as
+// it does for an adaptive circuit. It needs no lock.
 func (g *Gate) ReportsLoad() bool { return g.load.isCounted() }
 
 // CurrentState is the state by which the gate decides now.
@@ -240,8 +279,12 @@ func (g *Gate) refresh(now base.Instant) {
 	if g.fastRejectionUntil.Load() != 0 {
 		g.fastRejectionUntil.Store(0) // The next call sets it again.
 	}
-	// The fast paths change first, because a listener can make a call at once and without the lock.
-	// Without a view, the state is not known yet, unless the breaker has opened meanwhile.
+	// The fast paths are updated before the listener runs, because the listener can make a call at
+	// once.
+	//
+	// Without a view, the state is not known yet, so the listener learns of no change. The
+	// exceptions are a mode, the end of the wait for a view, and an offline breaker that has opened
+	// meanwhile.
 	if state != g.state && (!v.missing() || v.modeUntil != 0 || g.decidesWithoutView(now) || b.state != base.StateClosed) {
 		g.onChange(g.state, state, reason)
 		if g.state = state; state != base.StateHalfOpen {
@@ -262,7 +305,8 @@ func (g *Gate) refresh(now base.Instant) {
 	if g.report.Share != nil {
 		g.share = min(*g.report.Share, g.env.Cluster.MaxShare())
 	}
-	// The call that makes a report due is not quiet. Afterwards the report is due already.
+	// The node can ask for a report after each EveryCalls calls. The call that reaches this number
+	// must take the general path, which asks for the report. Later calls need not.
 	g.room = maxCount / 4
 	if limit, calls := g.report.EveryCalls, g.outcomes.period.calls.Calls(); limit > calls {
 		g.room = limit - calls - 1

@@ -15,11 +15,16 @@ import (
 )
 
 // This file has the fakes that the tests of the package share, and one test of the Gate, which
-// admits or rejects the calls of one circuit. A standalone gate has no cluster, and decides with a
-// breaker of its own. A streamed gate obeys a view: the message in which a node says what to do
-// with a circuit. A permit lets one call of a half-open circuit test the dependency.
+// admits or rejects the calls of one circuit.
+//
+// A standalone gate has no cluster, and decides with a breaker in this process. A streamed gate
+// obeys a view: the message in which a node says what to do with a circuit. It has got that view
+// from a stream, a connection on which the node sends each change. A view's generation is a number
+// that rises with each change of the circuit's state. A permit lets one call of a half-open circuit
+// test the dependency. A Ticket records one admitted call.
 
-// A fakeClient is all parts of an environment. It sends no report, and grants one permit.
+// A fakeClient implements all interfaces through which a gate reaches the rest of the client. It
+// sends no report. It grants the first request for a permit, and refuses all later ones.
 type fakeClient struct {
 	permits atomic.Int32
 }
@@ -109,8 +114,9 @@ func halfOpenAlone(t *testing.T, g *Gate) *Gate {
 	return g
 }
 
-// A listener can make a call at once. So the fast path that admits calls without the lock must be
-// gone before the listener learns of an opening.
+// A listener is a function that the gate calls when its state changes. It can make a guarded call
+// at once. So the fast path, which admits calls without the lock, must be off before the listener
+// learns of an opening.
 func TestCallsObeyAStateBeforeItsListenerIsNotified(t *testing.T) {
 	g := standaloneGate()
 	g.ResetAlone()

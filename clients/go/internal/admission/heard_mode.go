@@ -6,31 +6,36 @@ import "brama.example/brama.git/clients/go/internal/base"
 //
 // A *mode* is an operator's order to reject all calls of a circuit (forced_open), or to admit all.
 // A client normally learns it from a *view*, the message in which a node says what to do with a
-// circuit. The client ignores the views of a node without a quorum, because they can be out of
-// date. But an old order is better than none, so the client remembers the mode of such a view: the
-// *heard mode*.
+// circuit. A node has a *quorum* while it is in touch with a majority of the nodes. The client
+// ignores the views of a node without a quorum, because those views can be out of date. But an old
+// order is better than none, so the client remembers the mode of such a view: the *heard mode*.
 //
 // For example, an operator forces a circuit open for an hour, and then two of the three nodes fail.
 // A process that starts now gets no valid view, and would call the dependency. The third node still
-// tells it the mode, so it rejects calls for the rest of the hour.
+// tells the mode, so the client rejects calls for the rest of the hour.
 //
 // The client obeys a heard mode only if it finds no quorum: each node has answered without one or
-// has failed, a call's wait for a view has run out, or the client is offline. Of two views, the one
-// with the higher *revision* is newer. A newer view without a mode lifts the known mode.
+// has failed, a call's wait for a view has run out, or the client is offline. Each view has a
+// *revision*, a number that rises with each change in the cluster. So the view with the higher
+// revision is newer. A newer view without a mode lifts the known mode.
+//
+// Terms:
+//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
+//     the calls of that circuit.
 //
 // See "Modes without a quorum" in docs/internals/protocol.md.
 
 // A heardMode is what the nodes without a quorum have said about the mode of a circuit, if that is
 // newer than the gate's view.
 type heardMode struct {
-	// cluster is "" until such a node has answered.
+	// The id of the cluster of those nodes, or "" until one has answered.
 	cluster  string
 	revision uint64
-	// Only the fields that withModeOf takes count.
+	// The newest view of those nodes. Only its mode is used, with the decision and reason of it.
 	view view
 	// The gate's view does not have the mode yet.
 	isPending bool
-	// The client has found no quorum in time for a call.
+	// The heard mode may decide now, because a call has waited in vain for a node with a quorum.
 	isDue bool
 	// Each node has answered without a quorum, or has failed.
 	isFinal bool
@@ -47,7 +52,10 @@ func (g *Gate) HearMode(message *base.CircuitView, cluster string) {
 		if h.cluster = cluster; message.Revision > max(h.revision, g.view.revision) {
 			h.revision, h.view, h.isPending = message.Revision, newView(message, &g.registration, now), true
 			if h.view.modeUntil != 0 || g.view.modeUntil != 0 {
-				g.view.tag = "" // A node with a quorum must answer this with a view.
+				// The client sends the tag of its view with each request, and a node leaves out a
+				// view whose tag is unchanged. Without the tag, the next node with a quorum sends
+				// its view, which can end the heard mode.
+				g.view.tag = ""
 			}
 		}
 	})
@@ -71,7 +79,7 @@ func (g *Gate) LacksView() bool {
 }
 
 // awaitView returns until when the call waits for a view, or 0. A call waits if the circuit has no
-// view yet, or if its view is from before a long pause of the process.
+// view yet, or if the process has stood still for 3 s or more since its view came.
 func (g *Gate) awaitView(now base.Instant, call *caller) base.Instant {
 	v, h := &g.view, &g.heard
 	until := min(g.staleUntil, g.offlineAt)
@@ -99,13 +107,14 @@ func (g *Gate) wouldAwaitView(now base.Instant) bool {
 	return now < min(g.staleUntil, g.offlineAt) || (asks && (g.needsRegistration(now) || now < g.awaitViewUntil))
 }
 
-// awaitsMode reports whether the circuit is new, and a node without a quorum can tell its mode.
-// Its first calls then wait even while the client is offline.
+// awaitsMode reports whether the circuit has never had a view, while a node without a quorum is in
+// reach and could tell its mode. The first calls then wait for that, even if the client is offline.
 func (g *Gate) awaitsMode(now base.Instant) bool {
 	return g.heard.cluster == "" && g.view.revision == 0 && !g.env.Alone.Load() && g.env.Cluster.LacksQuorum(now)
 }
 
-// obeyHeardMode puts the heard mode, or its absence, into the view once no quorum is in reach.
+// obeyHeardMode copies the heard mode into the gate's view, once the client has found no quorum. If
+// the nodes have said that there is no mode, it removes the mode of that view.
 func (g *Gate) obeyHeardMode(now base.Instant) {
 	h := &g.heard
 	if !h.isPending || (!h.isDue && now < g.offlineAt) {
@@ -129,7 +138,8 @@ func (g *Gate) reviewHeardMode() {
 	}
 }
 
-// withModeOf returns a view that decides as the mode of other does, and keeps the rules of v.
+// withModeOf returns a view that admits or rejects calls as the mode of other says. Its other
+// fields, such as the policy's rules, are those of v.
 func (v *view) withModeOf(other *view) view {
 	return view{
 		admit: other.admit, state: other.state, reason: other.reason, retryAt: other.retryAt, modeUntil: other.modeUntil,

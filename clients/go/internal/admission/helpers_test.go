@@ -8,7 +8,7 @@ import (
 
 // This file has the assertions that the tests of the package share.
 
-// The tests wait for so long for what must happen.
+// waitLimit is the longest time that a test waits for something that must happen.
 const waitLimit = time.Minute
 
 var background = context.Background()

@@ -24,20 +24,25 @@ import (
 //     class.
 //   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
 //     and when to report them.
-//   - sampled call: one of a random share of calls that is reported at once. In a large fleet, only
-//     these count for failures in a row.
-//   - offline breaker: the breaker in this process that decides while the cluster cannot, or during
-//     a suspension.
+//   - sampled call: in a large fleet, a client picks a random share of its calls, and reports those
+//     at once. Only these sampled calls count for failures in a row.
+//   - offline breaker: an ordinary breaker in this process. It decides while the cluster cannot,
+//     and while the cluster has suspended this client because only its calls fail.
 //   - mode: an operator's order to reject all calls of a circuit, or to admit all.
+//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
+//     the calls of that circuit.
 //
 // See "Hold" in docs/internals/protocol.md.
 
 // A run counts failures in a row. Each class with a rule of its own has one run, and all other
 // failures share one. A success ends all runs.
 type run struct {
-	rule      string // A class or range with a rule, or "" for all other failures.
-	began     base.Instant
-	failures  int
+	// The name of the rule that counts these failures: a class such as "503", or a range such as
+	// "5xx". It is "" for all failures without a rule of their own.
+	rule     string
+	began    base.Instant
+	failures int
+	// How many of the failures were not sampled.
 	unsampled uint64
 }
 
@@ -52,8 +57,9 @@ func (g *Gate) limitOf(rule string) int {
 	return g.view.holdAfter
 }
 
-// extendRun adds a failure to its run. At the limit, it opens the offline breaker if that decides,
-// and otherwise begins a hold. i is the entry of the next report that has the failure.
+// extendRun adds a failure to its run. When the run reaches the length of limitOf, the offline
+// breaker opens if it is in use. Otherwise a hold begins. i is the entry of the next report that
+// has the failure.
 func (g *Gate) extendRun(i *item, o *outcome.Outcome, sampled bool, now base.Instant) {
 	v, b := &g.view, g.breaker
 	rule, index := v.ruleOf(o.Class), 0
@@ -72,7 +78,9 @@ func (g *Gate) extendRun(i *item, o *outcome.Outcome, sampled bool, now base.Ins
 	case b != nil && b.state == base.StateClosed:
 		b.open(outcome.PublicReason(o.Text()), now.Add(v.offline.Open))
 	case b == nil && g.holdUntil == base.Never && v.modeUntil == 0:
-		// Such a fast burst is no coincidence, so its unsampled failures count as sampled too.
+		// In a large fleet, the cluster counts only sampled failures as failures in a row. But if
+		// the failures of this run came on average at most report.Burst apart, they are no
+		// coincidence. All of them then count as sampled.
 		if now.Since(r.began)/time.Duration(limit) <= g.report.Burst.Duration() {
 			i.sampled.add(outcome.Failed, r.unsampled)
 		}

@@ -19,33 +19,46 @@ import (
 // is rejected. So an inner call shares the slot of its outer call.
 //
 // An outer call can last for hours, as a batch job does, and its inner calls must not escape the
-// circuit for so long. So the sharing ends after 3 failed inner calls, or after one while the
-// circuit has stopped the fleet. It also ends with the *generation*, a number that the cluster
-// raises when the circuit changes its state or stops the fleet.
+// limit for so long. So the sharing ends after 3 failed inner calls. While the circuit has
+// *stopped* the fleet (it rejects nearly all calls, because the dependency is down), one failed
+// inner call ends it. The sharing also ends when the circuit's *generation* changes. That is a
+// number which the cluster raises at each change of the state, and at each stop.
 //
 // The same problem arises inside a *probe*, the one call with which a half-open circuit tests its
-// dependency. So a call inside a probe needs no permit of its own from the cluster.
+// dependency. A probe needs the cluster's permission, which its inner call would not get. So a call
+// inside a probe is admitted without one.
 //
 // The client finds the outer call through the context. For code that does not pass its context on,
 // it also marks the goroutine of the outer call.
+//
+// Terms:
+//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
+//     the calls of that circuit.
+//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
+//     and when to report them.
+//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
+//     and whether the call is a probe.
 //
 // See "Limit" and "Probes" in docs/internals/protocol.md.
 
 const (
 	// After so many failed inner calls, an outer call stops sharing its slot.
 	maxInnerFailures = 3
-	outerEnded       = 1 << 30
+	// The value of outerCall.progress after the end of the call.
+	outerEnded = 1 << 30
 )
 
-// An outerCall is a probe, or a call with a slot of its own. It is the context of its work. Each
-// call of an adaptive circuit allocates one, so it is kept at 32 bytes.
+// An outerCall is a probe, or a call with a slot of its own. It is also the context.Context that
+// the call's function gets, so that inner calls can find it. Each call of an adaptive circuit
+// allocates one, so it is kept at 32 bytes.
 type outerCall struct {
 	context.Context
 	terms   *sharingTerms
 	isProbe bool
-	// Whether the goroutine of the call is marked. That is slow, so it needs a probe or shedding.
+	// Whether the goroutine of the call is marked. Marking is slow, so it is done only for a probe,
+	// and while an adaptive circuit rejects a part of its calls.
 	hasGoroutine bool
-	// The failures of the inner calls, or at least outerEnded after the end of this call.
+	// The number of inner calls that have failed. When this call ends, it is set to outerEnded.
 	progress atomic.Int32
 }
 
@@ -87,8 +100,9 @@ func (o *outerCall) sharesSlot() bool {
 	return o != nil && o.progress.Load() < o.terms.maxFailures.Load()
 }
 
-// nestedGrant admits a call inside a probe. Its epoch is never the gate's, so the outcome counts
-// only in the circuit's totals, and cannot change its state.
+// nestedGrant admits a call inside a probe. The gate lets an outcome change the state only if the
+// field epoch of its grant equals the gate's current one. This epoch never does, so the outcome
+// counts only in the circuit's statistics.
 var nestedGrant = &grant{epoch: math.MaxUint64}
 
 // markedGoroutines has the outer calls by the ids of the goroutines that run their functions.
@@ -97,7 +111,8 @@ type markedGoroutines struct {
 	calls sync.Map
 }
 
-// outerOf returns the call whose context or goroutine the caller has, or nil. A probe comes first.
+// outerOf returns the running call inside which a new call begins, or nil. It looks in ctx and at
+// the mark of this goroutine. If these name different calls, it prefers a probe.
 func (g *Gate) outerOf(ctx context.Context) *outerCall {
 	outer, _ := ctx.Value(outerKey{g}).(*outerCall)
 	if !outer.isRunning() {
@@ -127,7 +142,8 @@ func (o *outerCall) markGoroutine() (unmark func()) {
 	}
 }
 
-// goroutineID takes microseconds, so only marked calls and the calls beside them use it.
+// goroutineID reads the id of this goroutine from a stack trace. That takes microseconds, so it
+// runs only while a goroutine of the circuit is marked, or to mark one.
 func goroutineID() uint64 {
 	var head [40]byte
 	text := bytes.TrimPrefix(head[:runtime.Stack(head[:], false)], []byte("goroutine "))

@@ -17,27 +17,36 @@ import (
 // An overloaded dependency recovers only if fewer calls run at a time. So the cluster can give each
 // client of an adaptive circuit a *limit*, as a part of the circuit's *view* (what a node tells the
 // client to do). To find that limit, the cluster needs each client's *load*: how many calls run,
-// how long the last success took, and which timeout calls have. If no call states a timeout, the
-// duration of the last call that timed out serves as a guess.
+// how long the last success took, and the timeout of the last call that had one. If no call has a
+// known timeout, the client sends the duration of the last call that timed out. That is the
+// *guessed timeout*.
 //
-// A call must pass three checks of the limit:
-//   - share: it passes with this probability.
-//   - running: it needs a free *slot*, and each running call takes one. A limit of 2.4 gives 3
-//     slots with a probability of 0.4, and otherwise 2. That rounding is drawn again when a call
-//     ends, so that asking again gains nothing.
-//   - rate: it takes a token from a bucket that gains so many tokens a second. A rate of 0 turns
-//     this check off.
+// A limit has three numbers, and a call must pass a check for each:
+//   - share: the call passes with this probability.
+//   - running: how many calls may run at a time. Each running call takes one *slot*, and a new call
+//     needs a free one. A fraction is rounded at random: 2.4 gives 3 slots with a probability of
+//     0.4, and otherwise 2. There is always at least one slot. The rounding changes only when a
+//     call ends. Otherwise a rejected caller could ask again and again until it gets the third
+//     slot.
+//   - rate: how many calls may begin in a second. A bucket gains that many tokens a second, and
+//     each call takes one. A rate of 0 turns this check off.
 //
-// A call that never ends must not keep its slot. So calls are counted in *cohorts*, by the span of
-// time in which they began, and only the last two cohorts count. With a span of 2 s, such a call is
-// forgotten after 2 to 4 s.
+// A call that never ends must not keep its slot. So time is divided into *spans*, whose length the
+// limit states as MaxCall. Without a limit, a span has 10 minutes. The calls that begin in one span
+// are a *cohort*, and only the current and the previous cohort count as running. So a call is
+// forgotten after one to two spans: with a span of 2 s, after 2 to 4 s.
+//
+// Terms:
+//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
+//     the calls of that circuit.
+//   - ticket: what the client remembers about one call, from its admission to its end.
 //
 // See "Limit" in docs/internals/protocol.md.
 
 const (
 	maxCallWithoutLimit = 10 * time.Minute
-	// The first 1024 successes of a report are timed, and then every 16th. That saves readings of
-	// the clock.
+	// Between two reports, the client measures the duration of the first 1024 successes, and then
+	// of every 16th. So a busy process reads the clock less often.
 	timedSuccesses, timeEvery = 1024, 16
 )
 
@@ -47,23 +56,28 @@ type cohort struct {
 	ended int64
 }
 
-// sharedSlot is the cohort of a call inside another call of the same circuit. Such a call is timed,
-// but uses the slot of its outer call.
+// sharedSlot is the cohort of a call inside another call of the same circuit. The duration of such
+// a call is measured, but the call uses the slot of its outer call.
 var sharedSlot = new(cohort)
 
 // A load counts and limits the running calls of one circuit. All methods but begin and isCounted
 // need the lock of the Gate.
 type load struct {
-	young                   atomic.Pointer[cohort] // nil without report.load.
-	old                     *cohort
-	limit                   base.ViewLimit
+	// young is the cohort of the current span, and old that of the previous one. young is nil while
+	// the view does not ask for the load.
+	young atomic.Pointer[cohort]
+	old   *cohort
+	limit base.ViewLimit
+	// When the current span began, and when the bucket last gained tokens.
 	cohortBeganAt, filledAt base.Instant
-	// rounding decides whether the fraction of limit.Running is a slot.
+	// rounding is a random number from 0 to 1, which is added to limit.Running before that is
+	// rounded down. tokens is the content of the bucket.
 	rounding, tokens float64
 	successes        uint64 // Since the last report.
 	// The durations of the last success and of the last call that timed out.
 	success, timedOut time.Duration
-	timeoutMs         atomic.Int64
+	// The timeout of the last call that had one, or 0.
+	timeoutMs atomic.Int64
 }
 
 // follow applies a new view. counts says whether the view asks for the load, and limit can be nil.
@@ -77,11 +91,12 @@ func (l *load) follow(counts bool, limit *base.ViewLimit, now base.Instant) {
 	l.running(now)
 	l.fill(now)
 	l.limit = *cmp.Or(limit, &base.ViewLimit{})
-	// A shorter span must not forget the calls that have just begun.
+	// The new limit can have a shorter span. Move the start of the current span forward, or the
+	// calls that have just begun would be forgotten at once.
 	l.cohortBeganAt = max(l.cohortBeganAt, now.Add(-l.cohortSpan()))
 }
 
-// isCounted reports whether the view has report.load, as that of an adaptive circuit does.
+// isCounted reports whether the view asks for the load, as that of an adaptive circuit does.
 func (l *load) isCounted() bool { return l.young.Load() != nil }
 
 // cohortSpan is how long one cohort takes new calls.
@@ -148,7 +163,8 @@ func (l *load) end(t *Ticket, o *outcome.Outcome) {
 		}
 	}
 	if o.Kind == outcome.Succeeded {
-		// A success that takes longer than the guessed timeout refutes the guess, so each is timed.
+		// A success that takes longer than the guessed timeout shows that the guess is wrong. So
+		// while the guess is in use, each success is measured.
 		guesses := l.timedOut > 0 && l.timeoutMs.Load() == 0
 		if l.successes++; l.successes <= timedSuccesses || l.successes%timeEvery == 0 || guesses {
 			if l.success = max(time.Microsecond, base.Now().Since(t.AdmittedAt)); l.success > l.timedOut {
@@ -160,8 +176,8 @@ func (l *load) end(t *Ticket, o *outcome.Outcome) {
 	}
 }
 
-// addToItems states the load in each entry of a report. share is the probability with which the
-// client samples a success for an early report.
+// addToItems writes the load into each entry of a report. The parameter share is not that of the
+// limit: it is the probability with which the client picks a success to report it at once.
 func (l *load) addToItems(items []TakenItem, share float64, now base.Instant) {
 	running, timeout := l.running(now), cmp.Or(l.timeoutMs.Load(), l.timedOut.Milliseconds())
 	for _, item := range items {

@@ -25,17 +25,20 @@ import (
 // standalone client has no cluster, and always decides with this breaker.
 //
 // Terms:
-//   - gate: all that this process knows about one circuit. It admits or rejects that circuit's
-//     calls.
+//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
+//     the calls of that circuit.
 //   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
 //     and when to report them.
-//   - hold: calls wait for the cluster's answer, because this process has just reported failures
-//     that can open the circuit.
+//   - hold: a short wait of all new calls. It begins when the failures of this process are enough
+//     to open the circuit, and ends when the cluster has answered their report.
 //   - mode: an operator's order to reject all calls of a circuit, or to admit all.
-//   - sibling: a call that begins together with a probe of its circuit, before that probe is 100 ms
-//     old.
-//   - own breaker: a model of the breaker that this process would have without Brama. It only says
-//     when that breaker would probe.
+//   - sibling: a call that begins before a probe of its circuit has run for 100 ms, as in a group
+//     of parallel calls.
+//   - own breaker: a model of the breaker that this process would have without Brama. It rejects no
+//     call. The client uses it to choose when to test the dependency without the cluster.
+//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
+//     and whether the call is a probe.
+//   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
 //
 // See "Offline" and "Suspension" in docs/internals/protocol.md.
 
@@ -49,15 +52,18 @@ type offlineBreaker struct {
 	probe *grant
 	// probes is set while the breaker is half-open.
 	probes *probes
-	// The probes of the last half-open period. If their siblings had to wait, so do those of the
-	// next probes, until the breaker closes.
+	// The probes of the last half-open period. Siblings wait for a probe's end if their rejection
+	// has made the program cancel probes. The next half-open period takes that choice over from
+	// here, until the breaker closes.
 	earlier *probes
-	window  window
-	// A view, a hold or a suspension has opened the breaker, and it has not closed since. The own
-	// breaker then says how long it stays open after a failed probe.
+	// The recent calls, for a policy with a failure rate.
+	window window
+	// The breaker was opened by a view, a hold or a suspension, not by its own count of failures,
+	// and has not closed since. After a failed probe, it then does not always stay open for a whole
+	// open period. The own breaker says for how long.
 	inherited bool
-	// The pause of a queue's consumer after a rejection. It ends when the breaker opens, closes or
-	// is replaced.
+	// How long a consumer of a queue should wait after this breaker has rejected a call. The wait
+	// ends early when the breaker opens, closes or is replaced.
 	backoff backoff
 }
 
@@ -73,7 +79,7 @@ func (b *offlineBreaker) inherit(reason string, until base.Instant) {
 
 func (b *offlineBreaker) close() { *b = offlineBreaker{state: base.StateClosed} }
 
-// advance makes room for a probe once the open period, or the time of the last probe, has passed.
+// advance allows a new probe once the open period has passed, or the last probe has run for 30 s.
 func (b *offlineBreaker) advance(now base.Instant) {
 	if b.state != base.StateClosed && now >= b.retryAt {
 		if b.state, b.probe = base.StateHalfOpen, nil; b.probes == nil {
@@ -87,15 +93,18 @@ func (b *offlineBreaker) owns(granted *grant) bool {
 	return b != nil && b.probes != nil && b.probes == granted.period
 }
 
-// decideLocally decides about a call while there is an offline breaker. Its results are those of
-// decide: a grant that admits the call, a time until which it waits, or neither for a rejection.
+// decideLocally decides about a call while there is an offline breaker. It returns a grant that
+// admits the call, a time until which it waits, or neither for a rejection.
 func (g *Gate) decideLocally(now base.Instant, call *caller) (*grant, base.Instant) {
 	if now >= g.unansweredAt && now < g.offlineAt {
-		g.ask(now) // The call does not wait for the answer.
+		// The circuit is offline only because its requests for a permit get no answer. So send
+		// another request. The call does not wait for the answer.
+		g.ask(now)
 	}
 	switch b, choice := g.breaker, g.localChoice(); {
 	case choice == base.UnreachableReject:
-		// A call that cannot wait for the first view is rejected before the state is known.
+		// The gate's state can still be "closed" if this call could not wait for the first view. So
+		// the rejection names the state "open" itself.
 		return g.rejectIn(base.StateOpen, causeOffline, "the cluster does not decide about this circuit now", RetryHint{pause: offlineRetry})
 	case choice == base.UnreachableAllow || b.state == base.StateClosed:
 		return g.current, 0
@@ -143,7 +152,9 @@ func (g *Gate) refreshBreaker(now base.Instant) {
 		switch {
 		case g.holdUntil != base.Never:
 			g.breaker.inherit(g.holdReason, g.own.retryAt(&v.offline, min(now, g.holdUntil)))
-		case v.modeUntil != 0: // The view does not have the state below a mode.
+		// A view with a mode does not say which state the circuit would have without that mode. So
+		// the breaker begins closed.
+		case v.modeUntil != 0:
 		case v.admit == base.AdmitNone:
 			g.breaker.inherit(v.reason, v.retryAt)
 		case v.admit == base.AdmitAsk:
@@ -221,8 +232,8 @@ func (w *window) reachesRate(rules *OfflineRules, now base.Instant) bool {
 	return failing && enough
 }
 
-// OpenAlone opens the breaker of a standalone client for the period, or for that of its rules if
-// period is 0.
+// OpenAlone opens the breaker of a standalone client for the given period. If period is 0, the
+// policy's open period applies.
 func (g *Gate) OpenAlone(reason string, period time.Duration) {
 	g.update(func(now base.Instant) {
 		g.refresh(now)
@@ -239,8 +250,9 @@ func (g *Gate) ResetAlone() {
 	})
 }
 
-// StatusAlone returns the state of a standalone client's circuit, all its calls, and its longest
-// current run of failures.
+// StatusAlone returns the state of a standalone client's circuit, the counts of all its calls, and
+// its current failures in a row. If classes of failures are counted apart, the last is the highest
+// count.
 func (g *Gate) StatusAlone() (state base.State, calls base.Summary, failures int) {
 	g.update(func(now base.Instant) {
 		g.refresh(now)

@@ -11,39 +11,46 @@ import (
 //
 // A client does not report each call. It adds outcomes up in *items*, the entries of a report. An
 // item has counts, from which the cluster can still tell failures in a row. For example, the calls
-// F F S F F F S F (F for a failure, S for a success) give 6 failures and 2 successes, with 2
-// leading failures, 1 trailing failure, and at most 3 failures in a row.
+// F F S F F F S F (F for a failure, S for a success) give 6 failures and 2 successes. The item also
+// says that 2 failures came before the first success (*leading*), that 1 came after the last
+// success (*trailing*), and that at most 3 came in a row.
 //
-// A new item begins for another generation, for a probe, and for a failure whose class has another
-// rule. At most 128 items wait. Further outcomes, and those that have waited too long, become
-// *old*: they count only in the totals, so that they cannot open a circuit that has recovered.
+// A new item begins for another generation, for a probe, and for a failure that another rule of the
+// policy counts than the failure before it. At most 128 items wait. Further outcomes, and those
+// that have waited too long, become *old*: they count only in the totals, so that they cannot open
+// a circuit that has recovered.
 //
 // Terms:
-//   - generation: a number that the cluster raises when a circuit changes its state or stops the
-//     fleet. A call belongs to the generation that has admitted it.
-//   - totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
-//     counts only there, and cannot change the state.
+//   - generation: a number that the cluster raises when a circuit changes its state, and when an
+//     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in which
+//     it was admitted.
+//   - totals: the circuit's statistics. An outcome that is reported with generation 0 counts only
+//     there, and cannot change the circuit's state.
 //   - probe: a real call that tests whether the dependency is back, while the circuit is half-open.
 //   - class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
 //     class.
 //   - facts: what the client reads from an error, such as its status and its code.
-//   - slow call: a call that runs for longer than the policy's time for slow calls.
-//   - sampled call: one of a random share of calls that is reported at once. In a large fleet, only
-//     these count for failures in a row.
+//   - slow call: a call that runs for longer than the policy's slow_call_duration.
+//   - sampled call: in a large fleet, a client picks a random share of its calls, and reports those
+//     at once. Only these sampled calls count for failures in a row.
 //   - regular report: the report of all waiting outcomes, about once a second.
+//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
+//     and whether the call is a probe.
+//   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
 //
 // See "Items" in docs/internals/protocol.md.
 
 const (
 	MaxItems   = 128
 	MaxClasses = 16
-	// An order (see tally) with more entries is left out. The node can do without it.
+	// The most entries in the order of a tally. A longer order is not sent: the node can do
+	// without.
 	maxRuns = 256
 	// The node's limit for each count of an item. A busy process reaches it in a long outage.
 	maxCount = 1_000_000_000
 	// The most items into which one report splits the old outcomes.
 	MaxOldItems = 32
-	// Later items have no facts, so that all items of a circuit fit into one request.
+	// Only so many waiting items get facts, so that all items of a circuit fit into one request.
 	maxItemsWithFacts = MaxItems / 2
 )
 
@@ -75,7 +82,7 @@ func (s *counts) add(k outcome.Kind, count uint64) {
 	}
 }
 
-// addTotals loses the order of the other summary.
+// addTotals adds the counts of other, without regard to the order of its calls.
 func (s *counts) addTotals(other *counts) {
 	s.add(outcome.Failed, other.Failures)
 	s.add(outcome.Succeeded, other.Successes)
@@ -84,7 +91,8 @@ func (s *counts) addTotals(other *counts) {
 	s.add(outcome.Rejected, other.Rejected)
 }
 
-// takeTotals removes as many outcomes as fit into an item. It loses their order.
+// takeTotals removes as many outcomes as fit into an item: maxCount of each kind. It loses their
+// order.
 func (s *counts) takeTotals() (part counts) {
 	var rest counts
 	for k, count := range [...]uint64{s.Successes, s.Failures, s.Slow, s.Ignored, s.Rejected} {
@@ -97,7 +105,8 @@ func (s *counts) takeTotals() (part counts) {
 
 // A tally describes a sequence of calls: their counts, their failures by class, and their order.
 // Each entry of order stands for equal outcomes in a row. It is 4 times their number, plus 1 for
-// failures or 2 for slow calls. So three successes and then two failures are [12, 9].
+// failures or 2 for slow calls. So three successes and then two failures are [4 × 3, 4 × 2 + 1] =
+// [12, 9].
 type tally struct {
 	counts
 	classes map[string]uint64
@@ -136,8 +145,9 @@ func (t *tally) merge(other *tally) {
 	}
 }
 
-// encode returns the tally as a message. If period is not nil, it becomes the field "sample", from
-// which the cluster computes rates.
+// encode returns the tally as a message. period is nil, or has the calls since the last regular
+// report. The cluster computes failure rates from those. Their field in the message is named
+// "sample", but has nothing to do with sampled calls.
 func (t *tally) encode(period *tally) base.CallResults {
 	results, ordered := base.CallResults{Summary: t.counts.Summary, Classes: t.classes}, t
 	if period != nil {
@@ -159,16 +169,18 @@ func (t *tally) encode(period *tally) base.CallResults {
 type item struct {
 	generation int64
 	began      base.Instant
-	permit     string
+	// The id of the permit, if the item has the outcome of a probe.
+	permit string
 	// calls counts a slow call when it becomes slow, and any other call at its end. results counts
 	// each success and failure at its end, slow or not.
 	calls, results tally
-	sampled        counts
-	hasSlow        bool
-	lastFailure    outcome.Failure
-	facts          outcome.FactEntries
-	// The class or range of statuses whose rule counts the failures of the item, or "" for the
-	// circuit's own rule.
+	// The sampled calls.
+	sampled     counts
+	hasSlow     bool
+	lastFailure outcome.Failure
+	facts       outcome.FactEntries
+	// The name of the rule that counts the failures of the item: a class such as "503", or a range
+	// such as "5xx". It is "" for failures without a rule of their own.
 	rule string
 	// No further outcome belongs into the item.
 	complete bool
@@ -191,7 +203,7 @@ func (i *item) shorten() { i.lastFailure.Shorten() }
 func (i *item) isEmpty() bool { return i.calls.Total() == 0 && !i.hasSlow }
 
 // encode returns the item as a message. period has the calls that count for rates, and can be nil.
-// The reason still has its secrets.
+// Secrets are not yet removed from the text of the last failure.
 func (i *item) encode(circuit base.Name, report *base.Reporting, period *item) *base.ReportItem {
 	var calls, results *tally
 	if period != nil {
@@ -218,14 +230,15 @@ func (i *item) encode(circuit base.Name, report *base.Reporting, period *item) *
 // outcomes are all that a circuit has not reported. Their size is bounded.
 type outcomes struct {
 	items []item
-	// The calls of the current generation since the last regular report. Early reports have more
-	// than their share of failures, so the cluster computes rates only from these calls.
+	// The calls of the current generation since the last regular report. Failures are often
+	// reported early, so a rate over all reports would look too high. The cluster computes rates
+	// only from these calls.
 	period item
-	// What counts in the totals only.
+	// The old outcomes, which count only in the totals.
 	old item
 }
 
-// itemFor is the item that takes the next outcome. The pointer is valid until the next call.
+// itemFor is the item that takes the next outcome. The pointer is valid until itemFor runs again.
 func (w *outcomes) itemFor(g *grant, k outcome.Kind, rule string, now base.Instant) *item {
 	if count := len(w.items); count > 0 && g.permit == "" {
 		last := &w.items[count-1]
@@ -244,8 +257,9 @@ func (w *outcomes) itemFor(g *grant, k outcome.Kind, rule string, now base.Insta
 	return &w.items[len(w.items)-1]
 }
 
-// expire gives old outcomes generation 0. They keep their classes and facts, by which the totals
-// tell wrong requests from failures. Probes stay: the node knows if their permits are valid.
+// expire makes the items old that began before the given time. They keep their classes and facts,
+// by which the cluster tells a wrong request such as a 404 from a real failure. The items of probes
+// stay as they are, because the node knows whether their permits are still valid.
 func (w *outcomes) expire(before base.Instant) {
 	if w.period.began != 0 && w.period.began < before {
 		w.period = item{}
@@ -275,7 +289,7 @@ type TakenItem struct {
 }
 
 // take removes all items. In a regular report, the last item of the current generation also carries
-// the period.
+// w.period, the calls for the rates.
 func (w *outcomes) take(circuit base.Name, report *base.Reporting, generation int64, regular bool) []TakenItem {
 	if len(w.items) == 0 && w.old.isEmpty() && w.period.began == 0 {
 		return nil
@@ -315,7 +329,8 @@ func (w *outcomes) takeOld() (items []item) {
 	for old := &w.old; !old.isEmpty() && len(items) < MaxOldItems; {
 		part := item{hasSlow: old.hasSlow, lastFailure: outcome.Failure{Reason: old.lastFailure.Text()}}
 		part.calls, part.results = tally{counts: old.calls.takeTotals()}, tally{counts: old.results.takeTotals()}
-		// Classes and facts describe all failures, so they need an item that has all.
+		// The counts by class and the facts cover all old failures. They are sent only if one item
+		// has all those failures, or they would exceed the item's own count.
 		if old.results.Failures == 0 {
 			part.calls.classes, part.results.classes, part.facts = old.calls.classes, old.results.classes, old.facts
 		}

@@ -11,9 +11,17 @@ import (
 
 // These tests cover the bounds on outcomes that wait for a report. The outcomes are added up in
 // items, the entries of a report. Items that have waited too long are merged into one old item,
-// which counts only in the circuit's totals. An item has room for 16 classes (kinds of failures,
-// such as "404"), and for 16 entries of facts (what the client has read from the errors).
+// which counts only in the circuit's statistics and cannot open it. The old item is sent with
+// generation 0. (A generation is a number that rises with each change of the circuit's state, and
+// each call has the one in which it was admitted.) An item has room for 16 classes (kinds of
+// failures, such as "404"), and for 16 entries of facts (what the client has read from the errors).
+//
+// Terms:
+//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
+//     and so to which generation the call belongs.
 
+// Each generation begins a new item. To save memory, the text of a failure is cut in all earlier
+// items, and in the old one. That must not change the text that the cluster gets.
 func TestOnlyTheLastItemKeepsALongText(t *testing.T) {
 	var waiting outcomes
 	long := strings.Repeat("a ", 10_000)
@@ -30,6 +38,8 @@ func TestOnlyTheLastItemKeepsALongText(t *testing.T) {
 	equal(t, outcome.PublicReason(waiting.old.lastFailure.Reason), outcome.PublicReason(long))
 }
 
+// 20 classes have 2 failures each. The old item must have generation 0 and all 40 failures, but
+// only 16 classes and 16 entries of facts.
 func TestOldOutcomesKeepTheClassesAndFactsThatFitIntoAnItem(t *testing.T) {
 	var waiting outcomes
 	for round := range 2 * 20 {
@@ -43,7 +53,8 @@ func TestOldOutcomesKeepTheClassesAndFactsThatFitIntoAnItem(t *testing.T) {
 	equal(t, fmt.Sprint(*old.Generation, old.Summary.Failures, len(old.Classes), len(old.Facts)), "0 40 16 16")
 	equal(t, fmt.Sprint(old.Classes["400"], " ", old.Facts[0].Class, " ", old.Facts[0].Failures), "2 400 2")
 
-	// No part may have more failures of a class than it has failures.
+	// More than maxCount failures are split into two items. Neither gets the count of the class,
+	// because that would exceed the item's own failures.
 	waiting.old.count(&outcome.Outcome{Kind: outcome.Failed, Failure: outcome.Failure{Class: "404"}}, maxCount+1, false)
 	parts := waiting.take(base.Name{}, &base.Reporting{}, 1, true)
 	equal(t, fmt.Sprint(len(parts), len(parts[0].Classes), len(parts[1].Classes)), "2 0 0")

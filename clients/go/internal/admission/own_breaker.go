@@ -16,13 +16,23 @@ import (
 // sooner.
 //
 // So the client keeps a model of the breaker that this process would have alone, the *own breaker*.
-// It rejects no call, and only says how long the offline breaker stays open after such a probe. It
-// follows the calls since the last success, as if the rejected ones had failed.
+// It rejects no call, and only says how long the offline breaker stays open after such a probe. The
+// model counts the calls since the last success, and assumes that each rejected call would have
+// failed too.
 //
-// For example, 5 failures open a breaker for 60 s, and the process calls once a second. The circuit
-// opens at 0 s because of other clients, and the first offline probe is at 55 s. Until this process
-// has had 5 failures itself, it probes every 5 s: at 55, 60, 65, 70 and 75 s. Then it probes when
-// the own breaker would: at 124 and 184 s.
+// After a failed probe, the offline breaker stays open for 5 s while this client has had too few
+// real failures to open a breaker. Once it has had enough, the offline breaker stays open until the
+// own breaker would probe, and for at least 5 s. It never stays open for longer than the policy's
+// open period.
+//
+// For example, 5 failures open a breaker for 60 s, and the program calls once a second:
+//   - At 0 s, the failures of other clients open the circuit. The calls at 0, 1, 2, 3 and 4 s are
+//     rejected. The model takes them for 5 failures, so it opens at 4 s. It would probe at 4 + 60 =
+//     64 s, and then at 124 s and 184 s.
+//   - At 55 s, the client has lost the cluster, and makes its first probe. All probes fail. They
+//     come 5 s apart, at 55, 60, 65, 70 and 75 s.
+//   - The probe at 75 s is the fifth real failure. So the next probes are those of the model, at
+//     124 s and 184 s.
 //
 // See "After a failed probe" in docs/internals/protocol.md.
 
@@ -33,15 +43,18 @@ const shortPause = 5 * time.Second
 type ownBreaker struct {
 	// The calls that this breaker would have admitted, and the calls that have really failed.
 	attempts, failures int64
-	// When this breaker admits its next call. With only a rule for a rate, attempts begins again at
-	// windowUntil, because rare calls never meet a rate.
+	// probeAt is when this breaker admits its next call.
+	//
+	// windowUntil serves a policy that opens only at a failure rate. Such a policy needs a minimum
+	// of calls within a window of time, so rare calls never open it. To model that, attempts
+	// returns to 0 at windowUntil if it has not reached the minimum.
 	probeAt, windowUntil base.Instant
 }
 
 // ownLimit is the number of failures that open the breaker.
 func ownLimit(rules *OfflineRules) int64 { return int64(cmp.Or(rules.Failures, rules.MinCalls, 1)) }
 
-// add counts calls that have failed, or else were rejected.
+// add counts calls that have failed. If hasFailed is false, they were rejected instead.
 func (o *ownBreaker) add(calls int64, hasFailed bool, rules *OfflineRules, now base.Instant) {
 	if hasFailed {
 		o.failures += calls
@@ -58,7 +71,7 @@ func (o *ownBreaker) add(calls int64, hasFailed bool, rules *OfflineRules, now b
 	}
 }
 
-// open counts as many failures at once as open the breaker.
+// open adds, in one step, the number of failures that opens the own breaker.
 func (o *ownBreaker) open(rules *OfflineRules, now base.Instant) {
 	o.add(ownLimit(rules), true, rules, now)
 }

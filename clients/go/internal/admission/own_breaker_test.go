@@ -8,13 +8,18 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// A client that has lost its cluster can inherit an open circuit, and then tests the dependency
-// with single calls, its probes. It should probe as often as a breaker of this process alone would:
-// the own breaker. This test lists the seconds at which probes happen while all of them fail. gap
-// is the seconds between calls. held says that this process's own failures have opened the circuit.
+// A client that has lost its cluster decides with an offline breaker in its process. That breaker
+// begins open if the shared circuit was open, and then tests the dependency with single calls, its
+// probes. To choose their times, the client models the breaker that this process would have without
+// Brama: the own breaker. That model takes each rejected call for a failure.
+//
+// A failed probe is followed by the next after 5 s, until this process has had 5 real failures.
+// From then on, probes come when the own breaker would probe: every 60 s after it has opened.
 
 func TestProbesAfterAnInheritedOpeningFollowAnOwnBreaker(t *testing.T) {
-	// The circuit opens at 0 s, and the offline breaker is ready for a probe at 55 s.
+	// probes lists the seconds of the probes, all of which fail. The circuit opens at 0 s, and the
+	// first probe is possible at 55 s. gap is the seconds between calls. held says that 5 failures
+	// of this process have opened the circuit.
 	probes := func(rules OfflineRules, gap int, held bool) (made []int) {
 		own, retryAt := ownBreaker{}, base.ClockOrigin.Add(55*time.Second)
 		if held {
@@ -28,9 +33,15 @@ func TestProbesAfterAnInheritedOpeningFollowAnOwnBreaker(t *testing.T) {
 		}
 		return made
 	}
+	// The own breaker opens at 0 s, so it probes at 60, 120 and 180 s.
 	equal(t, fmt.Sprint(probes(builtInRules, 1, true)), "[55 60 120 180]")
+	// The fifth rejected call opens the own breaker at 4 s, so it would probe at 64, 124 and 184 s.
+	// Those times apply after the fifth real failure, at 75 s.
 	equal(t, fmt.Sprint(probes(builtInRules, 1, false)), "[55 60 65 70 75 124 184]")
+	// An open period without an end allows no second probe.
 	equal(t, fmt.Sprint(probes(OfflineRules{Failures: 5, Open: base.Forever}, 1, false)), "[55]")
+	// One call in 10 s never reaches the 5 calls that this rate needs in 10 s. So the own breaker
+	// stays closed, and each of the 14 calls from 60 s to 190 s is a probe.
 	rate := OfflineRules{Rate: 0.5, MinCalls: 5, Window: 10 * time.Second, Open: time.Minute}
 	equal(t, len(probes(rate, 10, false)), 14)
 }

@@ -15,24 +15,28 @@ import (
 // cluster gives out one at a time. A refusal states a pause, during which the client rejects calls
 // without asking.
 //
-// A permit can arrive after its caller has left. For example, a call with a timeout of 20 ms waits
-// for only 5 ms, and the answer takes 8 ms. The client then keeps the permit for the next call, or
-// such calls would never probe. If no call takes it in time, the client gives it back, by reporting
-// it with the outcome "ignored".
+// A permit can arrive after its caller has left. A call waits for a permit for at most a quarter of
+// its timeout. For example, a call with a timeout of 20 ms waits for 5 ms, but the answer takes
+// 8 ms. The client then keeps the permit for the next call. Otherwise calls with short timeouts
+// would never probe. If no call takes it in time, the client gives it back, by reporting it with
+// the outcome "ignored".
 //
 // If the requests get no answer for 3 s (by default), this circuit alone goes *offline*: a breaker
 // in this process decides. Calls still cause a request, at most one a second, but do not wait for
-// it.
+// its answer.
 //
 // Terms:
 //   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
 //     and when to report them.
-//   - generation: a number that the cluster raises when a circuit changes its state or stops the
-//     fleet. A call belongs to the generation that has admitted it.
-//   - grant: the terms under which a call was admitted: its generation, and its permit if it is a
-//     probe.
-//   - sibling: a call that begins together with a probe of its circuit, before that probe is 100 ms
-//     old.
+//   - generation: a number that the cluster raises when a circuit changes its state, and when an
+//     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in which
+//     it was admitted.
+//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
+//     and whether the call is a probe.
+//   - sibling: a call that begins before a probe of its circuit has run for 100 ms, as in a group
+//     of parallel calls.
+//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
+//     the calls of that circuit.
 //
 // See "Probes" in docs/internals/protocol.md.
 
@@ -42,12 +46,12 @@ const (
 	// The pause between requests for a permit while the circuit is offline, because these requests
 	// get no answer.
 	unansweredPause = time.Second
-	// A permit waits so long for a call. Meanwhile no other process can use it.
+	// The client keeps an unused permit for this time. Meanwhile no other process can use it.
 	permitWaitLimit = time.Second
 )
 
-// decideProbe decides about a call while the view says "ask". It returns a grant that admits the
-// call, a time until which the call waits, or neither for a rejection.
+// decideProbe decides about a call while the view says to ask for a permit. It returns a grant that
+// admits the call, a time until which the call waits, or neither for a rejection.
 func (g *Gate) decideProbe(now base.Instant, call *caller) (*grant, base.Instant) {
 	if g.probes.coversCall(now) {
 		return nestedGrant, 0
@@ -59,7 +63,7 @@ func (g *Gate) decideProbe(now base.Instant, call *caller) (*grant, base.Instant
 		g.changes.Send()
 		return permit, 0
 	}
-	// A call without time to wait asks, too: the next one takes the permit.
+	// Even a call that has no time to wait causes a request. The next call can take that permit.
 	if g.ask(now); now >= g.askAt && now < call.permit {
 		return nil, call.permit
 	}
@@ -85,7 +89,7 @@ type PermitAnswer struct {
 }
 
 // OnPermitAnswer ends the request of AskForPermit. It blocks while a permit waits for a call: for
-// at most permitWaitLimit, or until life ends.
+// at most permitWaitLimit, or until life ends, which is the context of the whole client.
 func (g *Gate) OnPermitAnswer(life context.Context, asked PermitAnswer) {
 	var permit *grant
 	var taken <-chan struct{}
@@ -115,8 +119,8 @@ func (g *Gate) OnPermitAnswer(life context.Context, asked PermitAnswer) {
 		g.acquiring, g.askAt, g.answers = false, askAt, g.answers+1
 	})
 
-	// If the caller has left, the next one can take the permit. Otherwise calls with deadlines
-	// that are short beside a round trip would never probe.
+	// If the caller has left, the next one can take the permit. Otherwise calls that cannot wait as
+	// long as a request takes would never probe.
 	for until := base.Now().Add(permitWaitLimit); permit != nil; base.Sleep(life, until.Since(base.Now()), taken) {
 		g.mu.Lock()
 		if g.permit == permit && (base.Now() >= until || life.Err() != nil) {
@@ -130,7 +134,8 @@ func (g *Gate) OnPermitAnswer(life context.Context, asked PermitAnswer) {
 	}
 }
 
-// GiveUpPermit waits for the answer to a request for a permit, and returns an unused one.
+// GiveUpPermit waits until a running request for a permit has ended. It then gives the permit back
+// to the cluster, unless a call has taken it.
 func (g *Gate) GiveUpPermit(ctx context.Context) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

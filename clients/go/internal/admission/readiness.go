@@ -11,31 +11,34 @@ import (
 //
 // A consumer of a queue pauses while its calls would be rejected. It cannot wait for the circuit to
 // close: only a call shows that the dependency is back, and a fleet that waits makes none. So each
-// pause ends after a time, or with a new *view* (a node's message about the circuit). The circuit
-// is then *ready*.
+// pause ends after a time, or earlier if a new *view* (a node's message about the circuit) allows
+// calls. A circuit is *ready* when the consumer should try a call. That call can still be rejected.
 //
 // An open circuit rejects all calls, so its pause is the rest of the open period. A half-open
 // circuit admits some calls, and so does an adaptive circuit that has *stopped* the fleet because
-// its dependency is down. The process cannot know which calls will pass. So these circuits are
-// ready until they reject a call. That rejection begins a short pause, the *backoff*: its time to
-// retry, but at least 0.5 s and at most 5 s.
+// its dependency is down. The process cannot know which calls will pass. So a half-open or stopped
+// circuit is ready until it rejects a call. That rejection begins a short pause, the *backoff*. The
+// backoff lasts for the rejection's time to retry, but at least 0.5 s and at most 5 s.
 //
 // For example, a circuit that stays open for 40 s more is ready in 40 s. A stopped circuit is ready
 // now. If it then rejects a call with a time to retry of 3 s, it is ready in 3 s.
 //
 // Terms:
 //   - mode: an operator's order to reject all calls of a circuit, or to admit all.
-//   - hold: calls wait for the cluster's answer, because this process has just reported failures
-//     that can open the circuit.
-//   - offline breaker: the breaker in this process that decides while the cluster cannot, or during
-//     a suspension.
-//   - permit: the cluster's permission for one probe.
+//   - hold: a short wait of all new calls. It begins when the failures of this process are enough
+//     to open the circuit, and ends when the cluster has answered their report.
+//   - offline breaker: an ordinary breaker in this process. It decides while the cluster cannot,
+//     and while the cluster has suspended this client because only its calls fail.
+//   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
+//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
+//     the calls of that circuit.
 //
 // See "Readiness" in docs/internals/protocol.md.
 
 const (
-	// shortestBackoff is also the pause of an open view whose time has passed. longestBackoff is
-	// also the stated pause if the real one has no end.
+	// The bounds of a backoff. Each has a second use. ReadyIn returns shortestBackoff if the open
+	// period has passed, but the view still says "open". It returns longestBackoff if calls are
+	// rejected without a known end, so that the consumer asks again.
 	shortestBackoff, longestBackoff = 500 * time.Millisecond, 5 * time.Second
 	// The time to retry for a client that is set to reject all calls while it is offline.
 	offlineRetry = time.Second
@@ -54,7 +57,8 @@ func (g *Gate) ReadyIn() time.Duration {
 	return g.readyIn(base.Now())
 }
 
-// WaitReady waits until ReadyIn is 0. The error is that of ctx, or base.ErrClosed if life ends.
+// WaitReady waits until ReadyIn is 0. The error is that of ctx, or base.ErrClosed if life ends,
+// which is the context of the whole client.
 func (g *Gate) WaitReady(ctx, life context.Context) error {
 	if err := ctx.Err(); err != nil || g.fast.Load() != nil {
 		return err
@@ -79,8 +83,8 @@ func (g *Gate) WaitReady(ctx, life context.Context) error {
 	}
 }
 
-// nextLook returns the time after which a wait asks again, or 0 if the circuit is ready. The wait
-// also asks when changed is closed. nextLook takes the lock.
+// nextLook returns the time after which WaitReady checks the circuit again, or 0 if the circuit is
+// ready. WaitReady checks earlier if the channel changed is closed. nextLook takes the lock.
 func (g *Gate) nextLook() (pause time.Duration, changed <-chan struct{}) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -88,7 +92,8 @@ func (g *Gate) nextLook() (pause time.Duration, changed <-chan struct{}) {
 	if pause = g.readyIn(now); pause == 0 {
 		return 0, nil
 	}
-	// At these times, another part begins to decide, and nothing announces that.
+	// At these times the circuit goes offline, or may be registered again. The answer can change
+	// then, and nothing closes the channel for that.
 	for _, at := range [...]base.Instant{g.offlineAt, g.unansweredAt, g.registerAt} {
 		if at > now {
 			pause = min(pause, at.Since(now))
@@ -97,7 +102,8 @@ func (g *Gate) nextLook() (pause time.Duration, changed <-chan struct{}) {
 	return pause, g.changes.Channel()
 }
 
-// readyIn makes the checks of decide, and takes nothing that a call would take.
+// readyIn finds out what would decide about the next call, and returns how long that rejects calls.
+// Unlike a call, it takes no permit and counts nothing.
 func (g *Gate) readyIn(now base.Instant) time.Duration {
 	if g.quiet != nil {
 		return 0
@@ -123,7 +129,8 @@ func (g *Gate) readyIn(now base.Instant) time.Duration {
 	return shortestBackoff // The view rejects until the next one comes.
 }
 
-// currentBackoff is nil unless the circuit is ready until it rejects a call.
+// currentBackoff returns the backoff that applies now: that of the view, or that of the offline
+// breaker. It is nil in the states that have none, such as closed and open.
 func (g *Gate) currentBackoff(now base.Instant) *backoff {
 	v, b := &g.view, g.breaker
 	switch {
@@ -131,7 +138,8 @@ func (g *Gate) currentBackoff(now base.Instant) *backoff {
 		return &g.backoff
 	case b == nil || g.localChoice() == base.UnreachableAllow:
 		return nil
-	// The requests for permits get no answer. Only a call sends the next one.
+	// The circuit is offline because its requests for permits get no answer. Only a call sends the
+	// next request, so the consumer must keep trying calls.
 	case now >= g.unansweredAt && now < g.offlineAt:
 		return &b.backoff
 	case b.state == base.StateHalfOpen && g.localChoice() == base.UnreachableLocal:

@@ -26,15 +26,21 @@ import (
 //     down.
 //   - mode: an operator's order to reject all calls of a circuit, or to admit all.
 //   - probe: a real call that tests whether the dependency is back, while the circuit is half-open.
-//   - permit: the cluster's permission for one probe.
+//   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
 //   - offline: the client cannot reach a node that has a quorum.
+//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
+//     the calls of that circuit.
+//   - quorum: a node has a quorum while it is in touch with a majority of the nodes. Only then are
+//     its answers sure to be current.
+//   - stream: a connection on which a node sends each change of a circuit at once.
 
 const (
 	closedView   = `{"admit": "all", "state": "closed", "generation": 1}`
 	openView     = `{"admit": "none", "state": "open", "generation": 1, "retry_after_ms": 60000}`
 	halfOpenView = `{"admit": "ask", "state": "half_open", "generation": 1}`
 	forcedView   = `{"admit": "none", "state": "open", "generation": 1, "mode": {}}`
-	// These two reject each call.
+	// Both views are those of an adaptive circuit that admits a share of 0 of its calls. The first
+	// is a stop. The second stands for a limit during an overload, which begins no backoff.
 	stoppedView = `{"admit": "all", "state": "closed", "generation": 1, "shedding": {"share": 0},
 		"rejection": {"down": true, "retry_after_ms": 3000}}`
 	limitedView = `{"admit": "all", "state": "closed", "generation": 1, "shedding": {"share": 0},
@@ -70,6 +76,8 @@ func waited(t *testing.T, g *Gate) time.Duration {
 	return time.Since(began)
 }
 
+// After the open period, the view still rejects calls, so the wait lasts until the next view.
+// Waiting asks for no permit, and only the one rejected call is counted.
 func TestAnOpenViewIsNotReadyUntilTheNextOne(t *testing.T) {
 	inFakeTime(t, openView, func(t *testing.T, g *Gate) {
 		equal(t, g.ReadyIn(), time.Minute)
@@ -102,6 +110,8 @@ func TestAStopBacksOffAfterEachRejection(t *testing.T) {
 	})
 }
 
+// The client goes offline after 3 s. If it is set to allow all calls then, the wait ends. If it
+// decides with a breaker of its own, that breaker stays open until the view's 60 s have passed.
 func TestAWaitEndsWhenTheClientGoesOffline(t *testing.T) {
 	for choice, expected := range map[base.Unreachable]time.Duration{
 		base.UnreachableAllow: 3 * time.Second, base.UnreachableLocal: time.Minute,
@@ -122,6 +132,8 @@ func TestAModePausesOfflineUntilItsEnd(t *testing.T) {
 	})
 }
 
+// The client is offline, so a breaker in the process admits the probe. A successful probe ends the
+// wait at once. A failed one opens that breaker for shortPause.
 func TestTheBackoffOfABreakerEndsWithItsProbe(t *testing.T) {
 	for end, expected := range map[outcome.Kind]time.Duration{outcome.Succeeded: 0, outcome.Failed: shortPause} {
 		inFakeTime(t, halfOpenView, func(t *testing.T, g *Gate) {
@@ -151,7 +163,8 @@ func TestACircuitWithoutAnswersAboutPermitsBecomesReady(t *testing.T) {
 		equal(t, g.ReadyIn(), 0)
 		equal(t, refused(t, background, g).Cause, causeOffline)
 		equal(t, waited(t, g), offlineRetry)
-		// Without a stream, the next view ends the rejections.
+		// Now the whole client is offline. Only a new view can end the rejections, and a call
+		// cannot, so the circuit does not become ready by itself.
 		g.SetOfflineAt(base.Now())
 		time.Sleep(time.Minute)
 		equal(t, g.ReadyIn(), offlineRetry)

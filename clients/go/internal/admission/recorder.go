@@ -15,41 +15,51 @@ import (
 // decision causes an *early report* at once. The node says which outcomes these are. For example,
 // 500 successes in a second cause one report, and a failure after them can cause another at once.
 //
-// In a large fleet, stray failures would seem to come in a row if only they were reported early.
-// There the node asks the client to *sample* a random share of its calls, such as 1 %, both
-// successes and failures. Sampled calls are reported early, and only they count for failures in a
-// row.
+// The cluster counts failures in a row in the order in which they arrive. In a large fleet,
+// unrelated failures would seem to come in a row, because the successes between them arrive later.
+// So there the node asks the client to *sample* a random share of its calls, such as 1 %, both
+// successes and failures. Sampled calls are reported early, and only sampled calls count for
+// failures in a row.
 //
-// End has three paths. A plain success of a healthy circuit only raises a counter. Calls after a
-// failure can extend a streak (see streak.go). All others take the general path through record.
+// End counts a call on one of three paths. The first two are *fast paths*:
+//   - A plain success of a healthy circuit only raises a counter.
+//   - After a failure, outcomes that change no decision are added directly to the item of that
+//     failure. Such a series of outcomes is a *streak*.
+//   - All others take the general path, which ends in record.
 //
 // Terms:
 //   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
 //     and when to report them.
-//   - item: the part of a report that has outcomes of one circuit and one generation.
-//   - generation: a number that the cluster raises when a circuit changes its state or stops the
-//     fleet. A call belongs to the generation that has admitted it.
-//   - totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
-//     counts only there, and cannot change the state.
-//   - epoch: a counter of the gate. It rises when all calls so far stop saying anything about the
-//     present, as after a recovery.
-//   - grant: the terms under which a call was admitted: its generation, and its permit if it is a
-//     probe.
+//   - item: one entry of a report. It has the added-up outcomes of some calls of one circuit.
+//   - generation: a number that the cluster raises when a circuit changes its state, and when an
+//     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in which
+//     it was admitted.
+//   - totals: the circuit's statistics. An outcome that is reported with generation 0 counts only
+//     there, and cannot change the circuit's state.
+//   - epoch: a counter of this client for one circuit. It rises when the calls so far become out of
+//     date, as after a recovery. Calls of an earlier epoch cannot change the circuit's state.
+//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
+//     and whether the call is a probe.
 //   - probe: a real call that tests whether the dependency is back, while the circuit is half-open.
-//   - permit: the cluster's permission for one probe.
-//   - slow call: a call that runs for longer than the policy's time for slow calls.
+//   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
+//   - slow call: a call that runs for longer than the policy's slow_call_duration.
 //   - stall: a time in which this process did not run, as in a long garbage collection.
-//   - offline breaker: the breaker in this process that decides while the cluster cannot, or during
-//     a suspension.
+//   - class: the kind of a failure, such as "timeout" or "503".
+//   - offline breaker: an ordinary breaker in this process. It decides while the cluster cannot,
+//     and while the cluster has suspended this client because only its calls fail.
+//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
+//     the calls of that circuit.
+//   - ticket: what the client remembers about one call, from its admission to its end.
 //
 // See "When to report" in docs/internals/protocol.md.
 
-// While the calls of this process reach the policy's failure rate, it reports at most once in this
-// time for that cause.
+// When the calls of this process reach the policy's failure rate, the gate asks for a report. This
+// is the least time between two such reports.
 const rateReportGap = 100 * time.Millisecond
 
-// End counts the end of a call, and returns the outcome as which it has counted. A failure becomes
-// ignored if the policy ignores its class, or if it is a timeout that a wait or a stall explains.
+// End counts the end of a call, and returns the outcome that was counted. That can differ from o. A
+// failure is ignored if the policy ignores its class. A timeout is ignored if the wait for
+// admission or a stall has used up much of the call's time.
 func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	var now base.Instant
 	var stalled time.Duration
@@ -144,8 +154,8 @@ func (g *Gate) shareOf(k outcome.Kind) float64 {
 }
 
 // countResult counts a success or a failure. The call is sampled if draw, a random number from 0 to
-// 1, is below its share. The result is the call's item, or nil unless the call is ordinary (see
-// isOrdinary).
+// 1, is below the result of shareOf. countResult returns the call's item. It returns nil for a
+// probe, and for a call of an earlier generation or epoch.
 func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now base.Instant) *item {
 	report, isFailure := &g.report, o.Kind == outcome.Failed
 	sampled := report.Share == nil || draw < g.shareOf(o.Kind) || granted.permit != ""
@@ -163,7 +173,8 @@ func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now
 		g.own = ownBreaker{}
 	}
 	b := g.breaker
-	// The success of a probe counts also after another probe has replaced it.
+	// The offline breaker admits another probe if the first has run for 30 s. The success of the
+	// first probe still counts after that, but its failure does not.
 	if b.owns(granted) && (b.probe == granted || !isFailure) {
 		g.endLocalProbe(o, now)
 		return nil
@@ -188,7 +199,7 @@ func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now
 			b.open("too many calls fail", now.Add(rules.Open))
 		}
 	}
-	// With a later rateReportAt, a report is planned already.
+	// If rateReportAt is in the future, a report is planned already.
 	if g.watchesRate() && now >= g.rateReportAt && g.recent.reachesRate(rules, now) {
 		g.rateReportAt = max(now, g.rateReportAt.Add(rateReportGap))
 		g.env.Reporter.ReportRateAt(g, g.rateReportAt)
@@ -207,8 +218,9 @@ func (g *Gate) hurry(why Urgency) {
 
 func (g *Gate) watchesRate() bool { return g.report.Rates && g.view.offline.Rate > 0 }
 
-// isFailing reports whether the recent calls of this process reach the failure rate. Even a success
-// can then meet the rule, by completing its minimum of calls.
+// isFailing reports whether the recent calls of this process reach the failure rate. The policy
+// also needs a minimum number of calls. So even a success can then open the circuit, if it is the
+// call that reaches that minimum.
 func (g *Gate) isFailing(now base.Instant) (failing bool) {
 	if g.watchesRate() {
 		failing, _ = g.recent.evaluate(&g.view.offline, now)
@@ -216,7 +228,8 @@ func (g *Gate) isFailing(now base.Instant) (failing bool) {
 	return failing
 }
 
-// isOrdinary reports whether the call counts for the rules of the current generation.
+// isOrdinary reports whether the call belongs to the current generation and epoch, and has no
+// permit. Only such calls count for failures in a row and for rates.
 func (g *Gate) isOrdinary(granted *grant) bool {
 	return granted.epoch == g.current.epoch && granted.permit == "" &&
 		(granted.generation == g.current.generation || granted.generation == noGeneration)
@@ -246,7 +259,9 @@ func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base
 	if g.isOldProbe(granted) {
 		granted, o = &grant{generation: granted.generation, epoch: g.current.epoch, permit: granted.permit}, &outcome.Outcome{Kind: outcome.Ignored}
 	}
-	// Late calls between current ones would use up the items.
+	// A late call is one of an earlier generation. Each switch between late and current calls would
+	// begin a new item, and the number of items is limited. So late calls share the item w.old,
+	// which counts only in the totals.
 	late := granted.generation != noGeneration && granted.generation < max(g.current.generation, 1)
 	i, rule := &w.old, g.view.ruleOf(o.Class)
 	if !g.env.Alone.Load() && granted.epoch == g.current.epoch && (!late || granted.permit != "" || o.RetryAfter > 0) {
@@ -275,8 +290,9 @@ func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base
 	return i
 }
 
-// keepFailure stores the text and the facts of a failure in its item. A client without a cluster
-// keeps no text, because no report would ever take it away.
+// keepFailure stores the text of a failure in its item, and its facts: what the client has read
+// from the error, such as a status. A client without a cluster keeps no text, because no report
+// would ever take it away.
 func (g *Gate) keepFailure(i *item, o *outcome.Outcome) {
 	if !g.env.Settings.Standalone {
 		i.lastFailure = o.Failure
@@ -293,8 +309,8 @@ func (g *Gate) hasPeriod(granted *grant) bool {
 }
 
 // settle brings the outcomes up to date. It moves the counts of the fast paths into items, reacts
-// to a long stall of the process, and gives old items generation 0. It must precede each use of the
-// outcomes, and each change of the current grant.
+// to a long stall of the process, and lets items that are older than maxAge count only in the
+// totals. It must precede each use of the outcomes, and each change of the current grant.
 func (g *Gate) settle(now base.Instant) {
 	g.streak.grant = nil
 	g.settleSuccesses()
@@ -302,7 +318,8 @@ func (g *Gate) settle(now base.Instant) {
 		g.outcomes.old.calls.add(outcome.Rejected, g.rejections.Swap(0))
 	}
 	if p := g.env.Stalls.PauseBefore(now); p != g.settledPause {
-		// The calls that run now count in the totals only. Those that have ended stay as they are.
+		// The process has stood still for 3 s or more. The calls that were running meanwhile count
+		// only in the totals. Those that had ended before stay as they are.
 		g.settledPause, g.current = p, &grant{generation: g.current.generation, epoch: g.current.epoch + 1}
 		if !g.env.Alone.Load() {
 			g.staleUntil = now.Add(g.env.Settings.AcquireTimeout)

@@ -14,14 +14,19 @@ import (
 //
 // An outage can reject thousands of calls a second, on hundreds of circuits. So the log has no line
 // for a single rejection. It has one line when a circuit begins to reject calls, and one when it
-// admits all again. A circuit gets one such pair in 10 s, and the client names circuits in at most
-// 20 lines in a *period* of 10 s. Further changes are only counted.
+// admits all again. Two bounds apply. Each circuit gets at most one such pair of lines in 10 s. And
+// in each *period* of 10 s, the whole client writes at most 20 lines that name a circuit. It only
+// counts the further circuits that change.
 //
 // For example, if 100 circuits open at once, the log names 20 of them. After the period, it says
 // "80 more circuits reject calls".
+//
+// A Gate is the object that admits or rejects the calls of one circuit. It tells this log of both
+// changes.
 
 const (
-	// A circuit has one pair of lines in this time, and the client has maxRejectionLines.
+	// In one period, a circuit gets at most one pair of lines, and at most maxRejectionLines lines
+	// name a circuit.
 	rejectionPeriod   = 10 * time.Second
 	maxRejectionLines = 20
 )
@@ -35,9 +40,9 @@ type RejectionLog struct {
 	// How many more lines may name a circuit in this period.
 	room        int
 	periodUntil base.Instant
-	// The changes of this period that had no room for a line.
+	// How many circuits have begun and have stopped to reject calls in this period, without a line.
 	begun, ended int
-	// The circuits of which the log is out of date.
+	// The circuits whose latest change must still be logged, in a later period.
 	waiting map[*loggedCircuit]bool
 	timer   *time.Timer
 	// The lines that are not written yet. A log handler is code of the program and can block, so a
@@ -71,7 +76,8 @@ type loggedCircuit struct {
 	rejection Rejection
 	// Whether the log says that calls are rejected, and whether it names the circuit or counts it.
 	logged, named bool
-	quietUntil    base.Instant
+	// Before this time, no further line says that the circuit rejects calls.
+	quietUntil base.Instant
 }
 
 // note takes the first rejection of a circuit, or nil when the circuit admits all calls again. It

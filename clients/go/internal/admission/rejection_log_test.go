@@ -13,6 +13,9 @@ import (
 // names circuits in at most 20 lines in a period of 10 s, and only counts further changes. This
 // test opens 101 circuits, one of them repeatedly. After the period, the log must have caught up,
 // and must not quote the private reason.
+//
+// A Gate admits or rejects the calls of one circuit. The gates here have no cluster, and the test
+// opens and closes them by hand.
 
 // endPeriod lets the log of rejections find that its period has passed.
 func endPeriod(g *Gate) {
@@ -49,6 +52,8 @@ func TestTheLogOfRejectionsIsBoundedAndComesToBeTrue(t *testing.T) {
 	others[0].ResetAlone()
 	awaitLines("\n", maxRejectionLines)
 
+	// flapping has taken 2 of the 20 lines, so 18 of the 100 other circuits are named. The
+	// remaining 82 are only counted.
 	endPeriod(flapping)
 	awaitLines("82 more circuits reject calls", 1)
 	awaitLines("the circuit 0 admits calls again", 1)

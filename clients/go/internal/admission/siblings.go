@@ -12,11 +12,11 @@ import (
 
 // This file learns from cancelled probes whether the calls beside a probe must wait.
 //
-// A half-open circuit admits one call as a *probe* of its dependency, and rejects the others. A
-// call that begins together with the probe, before that is 100 ms old, is its *sibling*. Some
-// programs start several calls as a group, and cancel all of them at the first error. There, the
-// rejection of a sibling cancels the probe, so the circuit would never close. The cure is that
-// siblings wait for the probe's end, instead of being rejected.
+// A half-open circuit admits one call as a *probe* of its dependency, and rejects the others.
+// Another call of the circuit is a *sibling* of the probe if it begins before the probe has run for
+// 100 ms. Some programs start several calls as a group, and cancel all of them at the first error.
+// In such a program, the rejection of a sibling cancels the probe, so the circuit would never
+// close. The cure is that siblings wait for the probe's end, instead of being rejected.
 //
 // Waiting delays calls, so the client first needs evidence. A busy process always rejects some
 // sibling, so a cancelled probe alone shows little:
@@ -24,16 +24,24 @@ import (
 //     rejection, and the siblings of the next probes wait.
 //   - A probe with a rejected sibling is cancelled later, say after 2 s. That counts as one *late
 //     round*. Probes that run at the same time are one round.
-//   - After 3 late rounds, the siblings of one probe wait, as a *trial*. If that probe succeeds,
-//     the siblings of the next probes wait too.
+//   - A late round proves nothing, but some groups do cancel late. So after 3 late rounds, the
+//     siblings of one probe wait, as a *trial*. If that probe succeeds, the siblings of the next
+//     probes wait too.
 //
 // A probe can hang, so a waiting sibling becomes *overdue* after 30 s, or after a quarter of its
 // timeout if that is shorter. The first 8 overdue siblings of a probe are admitted, and their
-// outcomes cannot change the circuit's state. The others are rejected when their whole time has
-// passed, or after 2 minutes if they have no timeout.
+// outcomes cannot change the circuit's state. Further siblings keep waiting. They are rejected when
+// their timeout has passed, or after 2 minutes if they have none.
 //
-// A *grant* stands for the admission of a call, and each probe has its own. See "Probes" in
-// docs/internals/protocol.md.
+// A *grant* is the record of a call's admission. Each probe has its own, which identifies it. A
+// *ticket* has what the client knows about one call, such as when it asked for admission. A *gate*
+// admits or rejects the calls of one circuit.
+//
+// Terms:
+//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
+//     and when to report them.
+//
+// See "Probes" in docs/internals/protocol.md.
 
 const (
 	// A cancellation within this time after the rejection of a sibling is blamed on that rejection.
@@ -42,8 +50,8 @@ const (
 	maxLateRounds = 3
 )
 
-// A cancellation is the moment at which the context of a probe ends. The work can return much
-// later.
+// A cancellation is the moment at which the context of a probe ends. The probe's function can
+// return much later.
 type cancellation struct {
 	at   atomic.Int64 // 0 before that moment.
 	stop func() bool
@@ -77,8 +85,8 @@ func (g *Gate) startProbe(ctx context.Context, granted *grant, hasAwaitedProbe b
 	}
 }
 
-// endProbe applies the rules above to the end of a probe, and wakes its siblings. It needs the
-// lock.
+// endProbe handles the end of a probe. It blames a rejection, counts a late round or ends a trial,
+// as the head of this file describes. It then wakes the siblings. It needs the lock.
 func (g *Gate) endProbe(granted *grant, o *outcome.Outcome) {
 	granted.cancellation.stop()
 	probes := granted.period
@@ -90,6 +98,8 @@ func (g *Gate) endProbe(granted *grant, o *outcome.Outcome) {
 	case probe == nil:
 	case probe.isTrial && o.Kind == outcome.Succeeded:
 		probes.siblingsWait = true
+	// These probes are no evidence. The last kind has itself waited as a sibling, so its caller was
+	// about to give up anyway.
 	case !o.Cancelled || !probe.hasRejectedSibling || probe.hasAwaitedProbe:
 	case cancelledAt.Since(probe.rejectedAt) <= blameWindow:
 		probes.siblingsWait = true

@@ -9,9 +9,15 @@ import (
 
 // These tests cover the calls that begin together with a probe, the call with which a half-open
 // circuit tests its dependency. Such a call is a sibling. If rejected siblings make the program
-// cancel its probes, siblings wait for the probe instead. One that has waited too long is overdue,
-// and up to 8 of those pass. A late round is a cancellation of probes that is not clearly due to a
-// rejection.
+// cancel its probes, siblings wait for the probe instead. A sibling that has waited too long is
+// overdue, and up to 8 overdue siblings are admitted.
+//
+// A late round is a cancellation of probes that comes too long after a sibling's rejection to prove
+// that the rejection has caused it. Probes that run at the same time count as one round.
+//
+// Terms:
+//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
+//     and whether the call is a probe.
 
 func TestASiblingThatCannotWaitIsOverdueAtOnce(t *testing.T) {
 	g, probes := standaloneGate(), probes{siblingsWait: true}
@@ -23,6 +29,8 @@ func TestASiblingThatCannotWaitIsOverdueAtOnce(t *testing.T) {
 	}
 }
 
+// Once siblings wait, they also wait in later half-open periods. waitAfterPauses opens the breaker
+// twice, makes it half-open, and says whether they do.
 func TestTheRuleForSiblingsLastsUntilTheBreakerCloses(t *testing.T) {
 	var b offlineBreaker
 	waitAfterPauses := func() bool {
@@ -56,6 +64,9 @@ func TestProbesThatRunTogetherAreOneLateRoundUntilAClosing(t *testing.T) {
 	equal(t, g.lateRounds, 0)
 }
 
+// A call is a sibling if it asks less than siblingAge after the probe began. It waits until the
+// cluster has answered the report with the probe's outcome. The first report here leaves while the
+// probe still runs, so its answer does not end the wait.
 func TestOnlySiblingsWaitAndOnlyUntilTheAnswer(t *testing.T) {
 	probes := probes{siblingsWait: true}
 	probe := probes.begin(&grant{permit: "a"}, 0)
@@ -67,6 +78,9 @@ func TestOnlySiblingsWaitAndOnlyUntilTheAnswer(t *testing.T) {
 	equal(t, probes.onReported() && !probes.detains(0, true), true)
 }
 
+// earlier is a probe of a previous half-open period, so its success must not close the breaker.
+// late is a probe of the current period. Its success closes the breaker, although late has run for
+// so long that another probe was admitted.
 func TestTheLateSuccessOfALocalProbeCountsOnlyInItsHalfOpenPeriod(t *testing.T) {
 	g := standaloneGate()
 	earlier := admitted(t, halfOpenAlone(t, g))

@@ -15,22 +15,32 @@ import (
 // *timekeeper*, wakes the Gate when its next call can become slow.
 //
 // A *stall* is a time in which the process did not run, as in a long garbage collection. It is not
-// the dependency's fault, so it does not count: after a stall of 1 s, the call above is slow at
-// 3 s.
+// the dependency's fault, so it does not count: after a stall of 1 s, the call above becomes slow
+// 2 + 1 = 3 s after its start.
+//
+// Terms:
+//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
+//     the calls of that circuit.
+//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
+//     and whether the call is a probe.
+//   - ticket: what the client remembers about one call, from its admission to its end.
 
 // timedCalls are the running calls that can still become slow. Their entries are used again, so a
 // call allocates nothing. A call that never ends gives up its entry when it becomes slow.
 type timedCalls struct {
 	entries []timedCall
-	free    []int
-	serial  uint64
+	// The indexes of the unused entries.
+	free []int
+	// The serial number of the newest call. Each call gets the next one.
+	serial uint64
 	// When the timekeeper looks at them next, or 0.
 	checkAt base.Instant
 }
 
 type timedCall struct {
 	serial uint64 // 0 in a free entry.
-	// When the call becomes slow, on a clock that stands still during stalls.
+	// When the call becomes slow, minus the sum of all stalls before its admission. Adding the
+	// current sum gives the real time, so each later stall delays it.
 	slowAt base.Instant
 	grant  *grant
 }
@@ -66,7 +76,8 @@ func (t *timedCalls) stop(id timerID) (slowAt base.Instant, running bool) {
 	return call.slowAt, true
 }
 
-// StopTiming makes sure that a call which is not slow yet does not become so.
+// StopTiming makes sure that a call which is not slow yet does not become so. An HTTP call uses it
+// when its headers arrive, because a long download of the body is no slow call.
 func (g *Gate) StopTiming(t *Ticket) {
 	if t.timer.serial == 0 {
 		return
@@ -96,7 +107,8 @@ func (g *Gate) CountSlowCalls() {
 		}
 	}
 	if g.timed.checkAt = 0; next != base.Never {
-		// Thousands of calls that hang must not cause a pass each.
+		// Wait for at least 1 ms, or each of thousands of hanging calls would cause its own pass
+		// over all entries.
 		g.checkSlowCallsAt(max(next, now.Add(time.Millisecond)))
 	}
 	g.refresh(now)

@@ -9,47 +9,57 @@ import (
 
 // This file has a fast path for counting calls while some of them fail.
 //
-// The general path of Gate.End reads the clock and recomputes the gate's state for each call. Most
-// outcomes change nothing, so that work is wasted. For example, 5 failures in a row open the
-// circuit, and every third call fails. The first failure takes the general path, asks for a report,
-// and begins a *streak*. The next calls only add to the counts of that failure's item. A fifth
+// Gate.End counts the end of each call. Its general path reads the clock and recomputes the gate's
+// state for each call. Most outcomes change nothing, so that work is wasted. For example, 5
+// failures in a row open the circuit, and every third call fails, so the circuit stays closed. The
+// first failure takes the general path, asks for a report, and begins a *streak*: a series of
+// calls, successes as well as failures, that only add to the counts of that failure's item. A fifth
 // failure in a row, or a failure of another class, takes the general path again.
 //
 // Terms:
-//   - item: the part of a report that has outcomes of one circuit and one generation.
+//   - item: one entry of a report. It has the added-up outcomes of some calls of one circuit.
 //   - class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
 //     class.
 //   - run: the failures in a row of this process.
-//   - hold: calls wait for the cluster's answer, because this process has just reported failures
-//     that can open the circuit.
-//   - grant: the terms under which a call was admitted: its generation, and its permit if it is a
-//     probe.
-//   - sampled call: one of a random share of calls that is reported at once. In a large fleet, only
-//     these count for failures in a row.
-//   - own breaker: a model of the breaker that this process would have without Brama. It only says
-//     when that breaker would probe.
+//   - hold: a short wait of all new calls. It begins when the failures of this process are enough
+//     to open the circuit, and ends when the cluster has answered their report.
+//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
+//     and whether the call is a probe.
+//   - sampled call: in a large fleet, a client picks a random share of its calls, and reports those
+//     at once. Only these sampled calls count for failures in a row.
+//   - own breaker: a model of the breaker that this process would have without Brama. It rejects no
+//     call. The client uses it to choose when to test the dependency without the cluster.
+//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
+//     the calls of that circuit.
+//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
+//     and when to report them.
 
-// After so many calls of a streak, one takes the general path and looks at the time.
+// A streak reads no clock. So after this many calls, one takes the general path, which notices what
+// the passing of time has changed.
 const maxStreak = 4096
 
-// A streak is the fast path after a failure. It takes ordinary calls as long as they change no
-// decision and hasten no report. All its failures have one class. Its methods need the gate's lock.
+// A streak is the fast path after a failure. It counts calls as long as they change no decision and
+// need no report before the one that is planned. All its failures have one class. Its methods need
+// the gate's lock.
 //
-// settle, record and refresh end it, so its item stays valid.
+// The gate's methods settle, record and refresh end the streak. They can move items, so the pointer
+// item would not stay valid.
 type streak struct {
-	grant       *grant // nil without a streak.
-	item        *item
+	grant *grant // nil without a streak.
+	item  *item
+	// The class of the failures, and the name of the policy's rule that counts them.
 	class, rule string
 	// The consecutive failures that begin a hold or open the breaker, or 0.
 	limit int
-	room  uint64
+	// How many more calls the streak may count.
+	room uint64
 }
 
 // beginStreak begins a streak if that is safe. It runs after a failure is counted in i, and after
 // the refresh that follows.
 func (g *Gate) beginStreak(granted *grant, i *item, o *outcome.Outcome) {
-	// The next success must cause a report, and the failure has asked for none. A streak would miss
-	// that.
+	// The node can ask for a report of the next success. A streak asks for no report, so it may
+	// count that success only if the failure has asked for a report already.
 	waits := g.reportNextSuccess && !g.report.Failures
 	if g.steady && granted == g.current && !o.WasSlow && !i.complete && !waits && g.view.offline.Rate == 0 {
 		rule := g.view.ruleOf(o.Class)

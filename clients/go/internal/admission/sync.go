@@ -16,23 +16,33 @@ import (
 // Terms:
 //   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
 //     and when to report them.
-//   - stream: a connection on which a node sends each new view at once.
-//   - revision: the position in the cluster's log. Of two views, the one with the higher revision
-//     is newer.
-//   - tag: identifies a view. The client sends it back, so that the node can leave out a view that
-//     has not changed.
-//   - generation: a number that the cluster raises when a circuit changes its state or stops the
-//     fleet. A call belongs to the generation that has admitted it.
-//   - totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
-//     counts only there, and cannot change the state.
-//   - item: the part of a report that has outcomes of one circuit and one generation.
+//   - stream: a connection on which a node sends each change of a circuit at once.
+//   - revision: a number that rises with each change in the cluster. Of two views, the one with the
+//     higher revision is newer.
+//   - tag: a fingerprint of a view. The client sends it with its requests, and the node sends no
+//     view if the fingerprint is still the same.
+//   - generation: a number that the cluster raises when a circuit changes its state, and when an
+//     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in which
+//     it was admitted.
+//   - totals: the circuit's statistics. An outcome that is reported with generation 0 counts only
+//     there, and cannot change the circuit's state.
+//   - item: one entry of a report. It has the added-up outcomes of some calls of one circuit.
 //   - regular report: the report of all waiting outcomes, about once a second.
-//   - hold: calls wait for the cluster's answer, because this process has just reported failures
-//     that can open the circuit.
-//   - permit: the cluster's permission for one probe.
-//   - offline breaker: the breaker in this process that decides while the cluster cannot, or during
-//     a suspension.
+//   - hold: a short wait of all new calls. It begins when the failures of this process are enough
+//     to open the circuit, and ends when the cluster has answered their report.
+//   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
+//   - offline breaker: an ordinary breaker in this process. It decides while the cluster cannot,
+//     and while the cluster has suspended this client because only its calls fail.
 //   - mode: an operator's order to reject all calls of a circuit, or to admit all.
+//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
+//     the calls of that circuit.
+//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
+//     and whether the call is a probe.
+//   - quorum: a node has a quorum while it is in touch with a majority of the nodes. Only then are
+//     its answers sure to be current.
+//   - reporter: the part of the client that sends the outcomes of calls to the cluster.
+//   - suspension: the cluster tells this client to reject its own calls, because they fail while
+//     those of other clients succeed.
 
 // Watched is the entry of the circuit in the request that opens a stream.
 func (g *Gate) Watched() base.WantedCircuit {
@@ -45,7 +55,8 @@ func (g *Gate) Watched() base.WantedCircuit {
 	return entry
 }
 
-// Take removes the outcomes for a report. It also returns the longest interval of regular reports.
+// Take removes the outcomes for a report. every is the longest time that the node allows between
+// two regular reports of this circuit.
 func (g *Gate) Take(isRegular bool) (items []TakenItem, every time.Duration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -73,8 +84,8 @@ func (g *Gate) Discard() uint64 {
 	return count
 }
 
-// Age gives generation 0 to the items of an unanswered report that have become old. Old failures
-// must not open a circuit whose dependency may have recovered.
+// Age handles a report that has got no answer yet. Its items that have waited too long get
+// generation 0, because old failures must not open a circuit whose dependency may have recovered.
 func (g *Gate) Age(items []TakenItem) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -86,8 +97,9 @@ func (g *Gate) Age(items []TakenItem) {
 	}
 }
 
-// OnReported says that the cluster has answered the items of the last Take. That ends a hold, and
-// the wait of calls for a probe, if the report had their outcomes.
+// OnReported says that the cluster has answered the items of the last Take. If those items had the
+// failures that began a hold, the hold ends. If they had the outcome of a probe, the calls that
+// wait for that probe are decided again.
 func (g *Gate) OnReported() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -103,27 +115,29 @@ func (g *Gate) OnReported() {
 	}
 }
 
-// SetOfflineAt sets the time from which the offline breaker decides. It is Never with a stream.
+// SetOfflineAt sets the time from which the offline breaker decides. That time is Never while a
+// stream works.
 func (g *Gate) SetOfflineAt(at base.Instant) {
 	g.update(func(base.Instant) {
 		g.offlineAt, g.streamed = at, g.streamed && at == base.Never
 	})
 }
 
-// Attach connects the gate with the part of the client that fetches its views. offlineAt is as for
-// SetOfflineAt.
+// Attach connects the gate with the part of the client that fetches its views. offlineAt is the
+// time from which the offline breaker decides.
 func (g *Gate) Attach(search NodeSearch, offlineAt base.Instant) {
 	g.update(func(base.Instant) { g.offlineAt, g.search = offlineAt, search })
 }
 
-// OnPolled says that a request has brought the current view. Calls that wait for a fresh view after
-// a pause of the process can go on.
+// OnPolled says that a request has brought the current view. Calls that wait for a fresh view
+// because the process has stood still for seconds can go on.
 func (g *Gate) OnPolled() { g.update(func(base.Instant) { g.staleUntil = 0 }) }
 
 // OnUnreachable lets waiting calls decide again, because no node can be reached.
 func (g *Gate) OnUnreachable() { g.update(func(base.Instant) {}) }
 
-// OnNewCluster forgets the generations and revisions of a cluster that was replaced.
+// OnNewCluster forgets the generations and revisions of a cluster that was replaced, as by a
+// restore from a backup.
 func (g *Gate) OnNewCluster() {
 	g.update(func(now base.Instant) {
 		// The view still decides, but its generation means nothing in the new cluster.
@@ -149,7 +163,10 @@ func (g *Gate) OnView(message *base.CircuitView, fromStream bool) {
 		if message.Revision >= g.view.revision {
 			g.replaceView(newView(message, &g.registration, now), now)
 			g.reviewHeardMode()
-			// A stream that has never ended does not show that permits get answers again.
+			// While it was offline, the gate may have seen the dependency recover. It reports that
+			// now. The exception is a circuit that is offline only because its requests for permits
+			// get no answer. Its stream has worked all the time, so a view does not show that it is
+			// online.
 			if g.offlineAt != base.Never || now < g.unansweredAt {
 				g.reportOfflineCalls()
 			}
@@ -167,7 +184,8 @@ func (g *Gate) OnView(message *base.CircuitView, fromStream bool) {
 	})
 }
 
-// replaceView stores v, and resets all that belongs to the previous generation or that a mode ends.
+// replaceView stores v. If v has another generation or a mode, it also ends the hold, the
+// suspension and the offline breaker. A new generation resets the gate's other state too.
 func (g *Gate) replaceView(v view, now base.Instant) {
 	isNew := v.generation != g.current.generation
 	if isNew || v.modeUntil != 0 {

@@ -12,39 +12,53 @@ import (
 //
 // Gate.Admit fills a *ticket*, and Gate.End reads it. The circuit can change in between. For
 // example, a call is admitted in generation 7, hangs through a whole outage, and fails in
-// generation 10. Its ticket still says 7, so the failure cannot open the circuit again. These terms
-// of admission are the *grant*, which all ordinary calls of a generation share.
+// generation 10. Its ticket still says 7, so the failure cannot open the circuit again. The
+// generation is in a part of the ticket that is called the *grant*. All calls of a generation share
+// one grant, except that each probe has its own.
 //
 // A timeout is not the dependency's fault if this process has used up the time. *Lost time* is the
-// call's wait for admission, plus the *stalls* in which the process did not run. For example, a
-// call that times out after 2 s counts as a failure after a stall of 300 ms, and is ignored after
-// one of 1.2 s.
+// call's wait for admission, plus the *stalls* in which the process did not run. A timeout is
+// ignored if the wait exceeds a tenth of the call's whole time, or the lost time exceeds half of
+// it. For example, a call times out after 2 s, of which half is 1 s. So it counts as a failure
+// after a stall of 300 ms, and is ignored after a stall of 1.2 s.
 //
 // Terms:
-//   - generation: a number that the cluster raises when a circuit changes its state or stops the
-//     fleet. A call belongs to the generation that has admitted it.
-//   - totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
-//     counts only there, and cannot change the state.
+//   - generation: a number that the cluster raises when a circuit changes its state, and when an
+//     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in which
+//     it was admitted.
+//   - totals: the circuit's statistics. An outcome that is reported with generation 0 counts only
+//     there, and cannot change the circuit's state.
 //   - probe: a real call that tests whether the dependency is back, while the circuit is half-open.
-//   - permit: the cluster's permission for one probe.
-//   - slot: one of the running calls that the limit of an adaptive circuit allows.
+//   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
+//   - slot: an adaptive circuit can limit how many calls run at a time. Each running call takes one
+//     of these places, a slot.
 //   - inner call: a call that begins inside another call of the same circuit, its outer call.
+//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
+//     the calls of that circuit.
+//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
+//     and when to report them.
+//   - slow call: a call that runs for longer than the policy's slow_call_duration.
 
 const (
 	// Less lost time than this excuses no timeout.
 	leastLostTime = 10 * time.Millisecond
-	// A timeout is excused if the wait exceeds a tenth of the call, or the wait and the stalls
-	// half.
+	// The divisors for a tenth and a half of the call's whole time: see hasLostTime.
 	waitPart, stallPart = 10, 2
 )
 
 // A Ticket stands for one admitted call.
 type Ticket struct {
 	*grant
-	timer     timerID
-	cohort    *cohort    // nil unless the call counts as running, or sharedSlot.
-	outer     *outerCall // nil unless the calls inside this one share its slot or its permit.
-	slotOwner *outerCall // nil unless this call shares the slot of another.
+	// The timer that counts the call as slow when it has run too long, if the policy has such a
+	// time.
+	timer timerID
+	// The counter in which an adaptive circuit counts the call as running, or nil. It is sharedSlot
+	// for an inner call that uses the slot of its outer call.
+	cohort *cohort
+	// This call, as its inner calls see it. It is nil unless they may use its slot or its permit.
+	outer *outerCall
+	// The outer call whose slot this call uses, or nil.
+	slotOwner *outerCall
 	// When the call asked for admission, and when it was admitted or rejected. It has waited in
 	// between.
 	askedAt, AdmittedAt base.Instant
@@ -96,8 +110,9 @@ func (g *Gate) start(ctx context.Context, t *Ticket, granted *grant, outer *oute
 	}
 }
 
-// takeSlot counts an admitted call as running, unless it shares the slot of outer. A shared slot
-// is not passed on, so that it ends with the call that owns it.
+// takeSlot counts an admitted call as running, unless it shares the slot of outer. An inner call
+// does not pass a shared slot on to its own inner calls. So the sharing ends when the call that
+// owns the slot ends.
 func (g *Gate) takeSlot(ctx context.Context, t *Ticket, outer *outerCall, timeout time.Duration) {
 	if outer.sharesSlot() {
 		t.cohort, t.slotOwner = sharedSlot, outer
@@ -108,18 +123,19 @@ func (g *Gate) takeSlot(ctx context.Context, t *Ticket, outer *outerCall, timeou
 	}
 }
 
-// A grant says under which terms calls were admitted. These terms never change. Each probe has a
-// grant of its own.
+// A grant says in which generation and epoch calls were admitted, and with which permit. These
+// three fields never change. Each probe has a grant of its own.
 type grant struct {
 	generation int64
-	// The gate raises its epoch when all calls so far stop saying anything about the present, as
-	// after a recovery. Calls of an earlier epoch count in the totals only.
+	// The epoch is a counter of the gate. It rises when the calls so far become out of date, as
+	// after a recovery of the dependency. Calls of an earlier epoch count in the totals only.
 	epoch  uint64
 	permit string
 	// The grant belongs to a probe that has not ended.
 	probing atomic.Bool
 	// period has the probes of the same half-open period. It is nil for other calls.
-	period       *probes
+	period *probes
+	// When the context of a probe has ended.
 	cancellation cancellation
 }
 

@@ -13,35 +13,38 @@ import (
 //
 // Clients do not run the rules of a policy. The cluster does, and sends each client the result for
 // each circuit: the *view*. Its field admit says to admit all calls, to admit none, or to ask for a
-// *permit*, with which one call may test the dependency. It is "missing" if the cluster does not
-// have the circuit.
+// *permit*, with which one call may test the dependency. The field is "missing" if the cluster does
+// not have the circuit.
 //
 // A node sends durations, because clocks differ. For example, the view of an open circuit says to
 // admit none, and to retry after 60,000 ms. The client turns that into a time of its own clock,
 // 60 s after the view has arrived.
 //
 // Terms:
-//   - generation: a number that the cluster raises when a circuit changes its state or stops the
-//     fleet. A call belongs to the generation that has admitted it.
-//   - revision: the position in the cluster's log. Of two views, the one with the higher revision
-//     is newer.
-//   - tag: identifies a view. The client sends it back, so that the node can leave out a view that
-//     has not changed.
+//   - generation: a number that the cluster raises when a circuit changes its state, and when an
+//     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in which
+//     it was admitted.
+//   - revision: a number that rises with each change in the cluster. Of two views, the one with the
+//     higher revision is newer.
+//   - tag: a fingerprint of a view. The client sends it with its requests, and the node sends no
+//     view if the fingerprint is still the same.
 //   - mode: an operator's order to reject all calls of a circuit, or to admit all.
-//   - heard mode: an operator's order to reject or admit all calls, as told by a node without a
-//     quorum.
-//   - ramp: after a closing, the share of admitted calls rises gradually to all.
+//   - heard mode: an operator's order to reject or admit all calls, which the client has learned
+//     from a node that is cut off from the majority. It applies only if no other node can decide.
+//   - ramp: after a circuit has closed, the share of admitted calls rises gradually to all.
 //   - shedding: an adaptive circuit rejects a part of the calls, because its dependency is
 //     overloaded or down.
-//   - limit: how many calls this client may run at a time while the dependency is overloaded.
-//   - hold: calls wait for the cluster's answer, because this process has just reported failures
-//     that can open the circuit.
+//   - limit: how many calls of an adaptive circuit this client may run at a time while the
+//     dependency is overloaded.
+//   - hold: a short wait of all new calls. It begins when the failures of this process are enough
+//     to open the circuit, and ends when the cluster has answered their report.
 //   - class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
 //     class.
-//   - offline breaker: the breaker in this process that decides while the cluster cannot, or during
-//     a suspension.
+//   - offline breaker: an ordinary breaker in this process. It decides while the cluster cannot,
+//     and while the cluster has suspended this client because only its calls fail.
 
-// The generation of calls without a view. The node counts them for its current one.
+// The generation of calls that are admitted without a view. The node counts such calls for the
+// circuit's current generation.
 const noGeneration = -1
 
 // A view is what a node has said about a circuit, with points in time in place of durations.
@@ -51,27 +54,35 @@ type view struct {
 	admit      string
 	state      base.State
 	generation int64
-	reason     string
-	retryAt    base.Instant
-	modeUntil  base.Instant // 0 without a mode.
-	rampUntil  base.Instant
-	rampTotal  time.Duration
-	rampMin    float64
-	shedding   *base.Shedding
-	rejection  base.ViewRejection // What a call gets that shedding or the limit rejects.
-	limit      *base.ViewLimit
-	// So many failures in a row begin a hold. 0: none do.
+	// Why calls are rejected, which is mostly the last failure, and when the open period ends.
+	reason  string
+	retryAt base.Instant
+	// When the mode ends, or 0 without a mode.
+	modeUntil base.Instant
+	// When the ramp ends, how long it is in all, and the least share of calls that it admits.
+	rampUntil base.Instant
+	rampTotal time.Duration
+	rampMin   float64
+	shedding  *base.Shedding
+	// The reason and the time to retry for a call that shedding or the limit rejects.
+	rejection base.ViewRejection
+	limit     *base.ViewLimit
+	// This number of failures in a row begins a hold. With 0, there are no holds.
 	holdAfter int
-	// A call that runs for longer counts as slow. 0: none does.
-	slow    time.Duration
+	// A call that runs for longer than this counts as slow. With 0, no call is slow.
+	slow time.Duration
+	// The rules for single classes of failures.
 	classes map[string]base.ClassRule
 	offline OfflineRules
-	// For a missing circuit: the offline rules before the program's declared policy is put over
-	// them.
+	// Only for a missing circuit: the default rules of the offline breaker. The field offline has
+	// the same rules, overridden by the policy that the program declares.
 	defaults OfflineRules
 }
 
-// OfflineRules are the rules of an offline breaker. Failures and Rate are off if they are 0.
+// OfflineRules are the rules of an offline breaker. The breaker opens after Failures failures in a
+// row. It also opens if the last Window of time has at least MinCalls calls, and the share Rate of
+// them has failed. It then stays open for the time Open. A Failures or Rate of 0 turns that rule
+// off.
 type OfflineRules struct {
 	Failures, MinCalls int
 	Rate               float64
@@ -105,7 +116,8 @@ func newView(message *base.CircuitView, own *Registration, now base.Instant) vie
 		rampTotal: ramp.Total.Duration(), rampMin: ramp.Min,
 		holdAfter: toInt(message.HoldAfter), slow: message.Slow.Duration(), classes: message.Classes, offline: rules,
 	}
-	// With shedding, the ramp is only for clients that do not know it.
+	// A view with shedding also has a ramp, for older clients that do not know shedding. This
+	// client ignores that ramp.
 	if v.admit == base.AdmitAll && message.Shedding != nil {
 		v.shedding, v.limit, v.rejection = message.Shedding, message.Limit, message.Rejection
 		v.rejection.RetryAfter = cmp.Or(message.Rejection.RetryAfter, base.Millis(retrySoon.Milliseconds()))
@@ -119,12 +131,12 @@ func newView(message *base.CircuitView, own *Registration, now base.Instant) vie
 	return v
 }
 
-// missing reports whether the cluster lacks the circuit, or no view has arrived. A heard mode does
-// not change that.
+// missing reports whether the cluster lacks the circuit, or no view has arrived. The result stays
+// true while the client obeys a heard mode in place of a view.
 func (v *view) missing() bool { return v.generation == noGeneration }
 
 // ruleOf is the key in classes whose rule applies to a class: the class itself, or its range such
-// as "5xx" for "503". It is "" if the circuit's own rule applies.
+// as "5xx" for "503". It is "" if neither has a rule, so that the policy's general rule applies.
 func (v *view) ruleOf(class string) string {
 	if _, hasRule := v.classes[class]; hasRule {
 		return class
@@ -142,7 +154,8 @@ func (v *view) ruleOf(class string) string {
 
 func (v *view) ignores(class string) bool { return v.classes[v.ruleOf(class)].Ignored }
 
-// rampShare is the share of admitted calls before rampUntil.
+// rampShare is the share of calls that the ramp admits now: the part of its time that has passed,
+// but at least rampMin.
 func (v *view) rampShare(now base.Instant) float64 {
 	return max(v.rampMin, 1-float64(v.rampUntil.Since(now))/float64(v.rampTotal))
 }

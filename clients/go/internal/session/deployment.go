@@ -7,12 +7,14 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// This file has the session's part in registering circuits with the policies that the program
-// declares. A Sync is the request that carries the registrations.
+// The session is the part of the client that talks to the cluster. This file has its part in
+// *registering* a circuit: creating it in the cluster, with the policy that the program declares. A
+// Sync is the request that carries the registrations.
 //
-// An existing circuit keeps its policy, unless the declared policy *follows the deployment*. Then
-// the policy of the newest process wins. For example, a rollout changes max_attempts from 5 to 10.
-// The first new process sets 10, and a process that started earlier cannot set 5 again.
+// An existing circuit normally keeps its policy. A program can choose that its declared policy
+// *follows the deployment* instead. The cluster then uses the policy of the service's process that
+// has started last. For example, a rollout changes max_attempts from 5 to 10. The first new process
+// sets 10, and a process that started earlier cannot set 5 again.
 //
 // If a declared policy does not apply, the node's answer has a *note* that says why. The client
 // logs each kind of note once for a circuit.
@@ -30,11 +32,16 @@ func setProcessAge(entries []base.WantedCircuit) {
 	}
 }
 
-// takeNotes logs the notes in the answer to a Sync, and tells each circuit's gate if its policy was
-// sent to follow the deployment. It runs before the views of that answer are applied. No lock may
-// be held.
+// takeNotes logs the notes in the answer to a Sync. entries are the circuits of that request. Each
+// circuit has a gate, the object that keeps its state in this process. If an entry has asked to
+// follow the deployment, takeNotes tells its gate, so that later requests do not ask again.
+//
+// takeNotes runs before the gates get the circuits' states from the same answer. No lock may be
+// held.
 func (rt *Runtime) takeNotes(entries []base.WantedCircuit, notes []base.PolicyNote) {
-	// A node before 0.8.0 ignores what needs feature level 8, and sends no list of notes.
+	// A feature level is the version of the rules and of the storage format that all nodes of a
+	// cluster have agreed to use. FollowDeployment and Adaptive need level 8. A node before 0.8.0
+	// ignores both options and sends no list of notes, so the client writes that note itself.
 	isOldNode := notes == nil
 	for _, entry := range entries {
 		var options []string
@@ -55,6 +62,7 @@ func (rt *Runtime) takeNotes(entries []base.WantedCircuit, notes []base.PolicyNo
 	}
 	for _, note := range notes {
 		level := slog.LevelWarn
+		// A newer process has set the policy. That is normal during a rollout, so it is no warning.
 		if note.Kind == "newer_process" {
 			level = slog.LevelInfo
 		}
