@@ -7,13 +7,17 @@ defmodule Brama.Admission.Advice do
   # others were told to retry at once, they would use up their attempts while the probe runs. So
   # their time to retry, the *advice*, grows while rejected calls keep coming.
   #
-  # For example, the first such call is told to wait 0.5 s. A call that comes 1 s later is told
-  # 2.5 s, and one after 4 s is told 8.5 s. The growth ends at 20 s, and each time is multiplied by
-  # a random 1 to 1.5. The advice begins again at 0.5 s if no call has come by 1 s after the latest
-  # advised time.
+  # The advice is 0.5 s, plus twice the time since the first of these rejections, and at most 20 s.
+  # So the first call is told 0.5 s. A call that comes 1 s later is told 0.5 + 2 × 1 = 2.5 s, and
+  # one that comes 4 s later 0.5 + 2 × 4 = 8.5 s. Each result is then multiplied by a random 1 to
+  # 1.5.
+  #
+  # The client remembers the latest moment at which it has told a caller to return. If the next
+  # rejection comes more than 1 s after that moment, the advice begins again at 0.5 s.
   #
   # `since` is the first rejection of the current series, and `until` the latest time at which a
-  # caller was told to return. The advice delays no admission.
+  # caller was told to return. The advice is only a hint: a call that comes earlier can still be
+  # admitted.
   #
   # See "Advice after the open period" in docs/internals/protocol.md.
 
@@ -21,6 +25,8 @@ defmodule Brama.Admission.Advice do
 
   @type t :: %__MODULE__{since: integer() | nil, until: integer() | nil}
 
+  # In milliseconds: the first advice, the end of its growth, and the time after `until` from which
+  # the advice begins again.
   @shortest 500
   @longest 20_000
   @idle 1_000

@@ -10,9 +10,16 @@ defmodule Brama.Admission.Backup do
   alias Brama.Admission.OfflineBreaker
   alias Brama.Base.{CallOptions, Name}
 
-  # `declared` says that `Brama.register/2` was called, not only a guarded function. `follows` says
-  # that the policy replaces the one in the cluster with each deployment. Only a standalone circuit,
-  # which has no cluster, has a `breaker`: other ones get their state from the cluster.
+  # The fields:
+  #   - `status`: the circuit's state and figures, as `Brama.status/2` returns them.
+  #   - `options`: the default options of its calls, such as a timeout.
+  #   - `declared`: the program has called `Brama.register/2`. It is false if only the first call of
+  #     a guarded function has created the circuit.
+  #   - `follows`: the program has set `follow_deployment`, so its policy replaces the one that the
+  #     cluster has.
+  #   - `breaker`: the state of the breaker, if the client is *standalone*, which means that it
+  #     works without any cluster. Otherwise it is `nil`, because the successor gets the state from
+  #     the cluster.
   defstruct [:name, :status, :policy, :options, :breaker, declared: false, follows: false]
 
   @type t :: %__MODULE__{

@@ -8,19 +8,21 @@ defmodule Brama.Admission.Callers do
   # run, and each takes one *slot*. The task's call must share the slot of the function.
   #
   # So the calls of a process are in its dictionary, and in an ETS table that outlasts it. Each call
-  # is a `Brama.Permit`. A process asks one server once to monitor it, so later calls send no
-  # message. The circuit's own process monitors some calls, such as those that can become slow.
-  # These are recorded here only if they have a slot.
+  # is recorded as its `Brama.Permit`, the struct that an admitted call gets. At its first call, a
+  # process asks the server `Brama.Callers` to monitor it. Its later calls send no message.
   #
-  # `Brama.available?/2` asks for admission before the call begins. The slot that it takes is *held*
-  # until that call, and is recorded here too.
+  # Each circuit also has a process, which monitors some calls itself, such as those that can become
+  # slow. Such a call is recorded here only if it has a slot, which the calls inside it must find.
+  #
+  # A program can ask `Brama.available?/2` before it makes a call. A positive answer takes a slot,
+  # which the process *holds* until that call begins. Held slots are recorded here too.
 
   alias Brama.Permit
 
   # The registered name is public, so it does not follow the module's name.
   @monitor Brama.Callers
 
-  @typedoc "A call with the process of its circuit."
+  @typedoc "The process of a circuit, and the permit of a running call of that circuit."
   @type running :: {pid(), Permit.t()}
 
   @spec create_table() :: :ets.table()
@@ -61,7 +63,7 @@ defmodule Brama.Admission.Callers do
     put(server, starter, outer)
   end
 
-  @doc "This process, and those for which it is a task."
+  @doc "This process, then the process that has started it as a `Task`, and so on."
   @spec lineage() :: [pid()]
   def lineage, do: [self() | Process.get(:"$callers", [])]
 
@@ -88,7 +90,11 @@ defmodule Brama.Admission.Callers do
     if !Process.put(:brama_held, held), do: send({@monitor, node()}, {:monitor, self()})
   end
 
-  @doc "The process that waits for this task, or else the one that has spawned this process."
+  @doc """
+  The *starter* of this process: the process that has started it as a `Task`, or else the one that
+  has spawned it. If this process exits and its starter is gone too, its calls count as cancelled
+  and not as failed.
+  """
   @spec starter() :: pid() | nil
   def starter do
     List.first(Process.get(:"$callers", [])) ||

@@ -1,45 +1,62 @@
 defmodule Brama.Admission.Decide do
   @moduledoc false
-  # Admits, rejects or queues the calls that need the circuit's process: calls that wait, probes,
-  # calls inside a probe, and calls under shedding or a ramp. All other callers read their answer
-  # from the gate.
+  # Decides whether a call is admitted, is rejected, or waits. Each circuit has a process, in which
+  # this code runs. Most callers never ask that process, because they can read their answer from
+  # ETS. This module gets the others: calls that wait, probes, calls inside a probe, and calls of a
+  # circuit that admits only a part of them.
   #
-  # Most calls are decided from memory, by the circuit's *view*: what a node of the cluster last
-  # told this client to do. The view says to admit all calls, to admit none, or to ask for a permit.
-  # Nine checks run in a fixed order, and the first that admits or rejects the call ends the
-  # decision. The numbers in the comments below are those of "Decide" in docs/internals/protocol.md.
+  # Calls are decided from memory, by the circuit's *view*: what a node of the cluster last told
+  # this client to do. The view says to admit all calls, to admit none, or to ask for a permit. Nine
+  # checks run in a fixed order, and the first that admits or rejects the call ends the decision.
+  # The comments below have the numbers of the checks:
+  #   - 1. A call that begins inside a probe of the same circuit is admitted.
+  #   - 2. If there is no current view, the call waits for one.
+  #   - 3. If the offline breaker is in use, it decides.
+  #   - 4. During a hold, the call waits.
+  #   - 5. An open circuit rejects the call.
+  #   - 6. A half-open circuit admits the call only with a permit.
+  #   - 7. Shedding or the limit of an adaptive circuit can reject the call.
+  #   - 8. A ramp can reject the call.
+  #   - 9. Otherwise the call is admitted.
   #
-  # A call can have to wait for the cluster, but it must keep most of its time. For example, a call
-  # with a timeout of 200 ms waits for at most 20 ms for a view or for the end of a hold, and 50 ms
-  # for a permit. No such wait is longer than the acquire timeout, which is 1 s by default.
+  # A call can have to wait for the cluster, but it must keep most of its time. So it waits for at
+  # most a tenth of its timeout for a view or for the end of a hold, and a quarter for a permit.
+  # With a timeout of 200 ms, these are 20 ms and 50 ms. No such wait is longer than the acquire
+  # timeout, a setting that is 1 s by default.
   #
   # Waiting callers form a queue. `enqueue/3` adds one, `serve/1` answers those that can be decided,
   # and `waited/2` handles the end of a wait. `Permits`, `Probes` and `Siblings` share the struct of
   # this module.
   #
   # Terms:
-  #   - circuit: the state of the process that each circuit has in this VM, a
-  #     `Brama.Admission.State`.
+  #   - circuit: each circuit has one process in this VM. The argument `circuit` is the state of
+  #     that process, a `Brama.Admission.State`.
   #   - gate: the row in ETS from which callers read a circuit's decision, without a message to the
   #     circuit's process.
-  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. It changes
-  #     with each change of the circuit's state, and tells current calls from late ones.
+  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. The
+  #     breaker in this VM numbers its states as the cluster does. Each call remembers the epoch of
+  #     its admission, so that its outcome cannot change a later state.
   #   - probe: a real call that tests whether the dependency is back, while the circuit is
   #     half-open.
-  #   - permit: the cluster's permission for one probe.
-  #   - Permit: the struct that each admitted call has. Only that of a probe can also have a permit
-  #     of the cluster, in `id`.
-  #   - sibling: a call that begins together with a probe of its circuit, before that probe is
-  #     100 ms old.
-  #   - hold: calls wait for the cluster's answer, because this VM has just reported failures that
-  #     can open the circuit.
-  #   - offline breaker: the breaker in this VM that decides while the cluster cannot, or during a
-  #     suspension.
-  #   - heard mode: an operator's order to reject or admit all calls, as told by a node without a
-  #     quorum.
+  #   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
+  #   - `Brama.Permit`: the struct that records the admission of any call. It is the `permit` in
+  #     this code. Despite its name, it has a permission from the cluster only for a probe, in its
+  #     field `id`.
+  #   - sibling: a call that begins before a probe of its circuit has run for 100 ms, as in a group
+  #     of parallel calls.
+  #   - hold: a short wait of all new calls. It begins when the failures of this VM are enough to
+  #     open the circuit, and ends when the cluster has answered their report.
+  #   - offline breaker: an ordinary breaker in this VM. It decides while the cluster cannot, and
+  #     while the cluster has suspended this client because only its calls fail.
+  #   - heard mode: a mode (an operator's order to reject or admit all calls) that the client has
+  #     learned from a node that is cut off from the majority. It applies only if no other node can
+  #     decide.
   #   - shedding: an adaptive circuit rejects a part of the calls, because its dependency is
-  #     overloaded or down.
-  #   - ramp: after a closing, the share of admitted calls rises gradually to all.
+  #     overloaded or down. Its *limit* says how many calls may run at a time.
+  #   - ramp: after a circuit has closed, the share of admitted calls rises gradually to all.
+  #   - generation: a number that the cluster raises when a circuit changes its state, and when an
+  #     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in
+  #     which it was admitted.
 
   alias Brama.Permit
   alias Brama.Admission.{Advice, Gate, HeardMode, Load, Permits, Probes}
@@ -49,22 +66,29 @@ defmodule Brama.Admission.Decide do
   alias Brama.Admission.Siblings.Cancellations
   alias Brama.Base.{Clock, Settings}
 
-  # `waiting` has the callers in their order. `asking` is the request for a permit that is in
-  # flight, and `granted` its answer until a caller takes it. After a refused permit, `pause` is
-  # `{epoch, until}`, and no request begins before that time.
+  # The queue and the permits:
+  #   - `waiting`: the waiting callers, in the order of their arrival.
+  #   - `asking`: the request for a permit that is running. It began at `asked_at`.
+  #   - `granted`: the permit that the cluster has given, until a caller takes it.
+  #   - `pause`: `{epoch, until}` after a refused permit. In that epoch, no request begins before
+  #     `until`.
+  #   - `unanswered_at`: when the offline breaker takes over, if the requests get no answer. After
+  #     that, a call causes another request if it comes at `ask_at` or later.
   #
-  # If the requests for permits get no answer, the offline breaker takes over at `unanswered_at`. A
-  # call from `ask_at` on then causes another request.
+  # Other parts of the decision:
+  #   - `heard`: the heard mode.
+  #   - `backlog`: computes the `retry_after` of the calls that shedding rejects.
+  #   - `advice`: computes the `retry_after` of the calls that are rejected after an open period.
+  #   - `waiters`: the processes that wait in `Brama.wait_ready/2`.
   #
-  # `heard` has the heard mode. `backlog` computes the `retry_after` of shed calls, and `advice`
-  # that of the calls after an open period. `waiters` make no call: they wait in
-  # `Brama.wait_ready/2`.
-  #
-  # The other fields are for siblings. In a group of tasks, the rejection of a sibling can cancel
-  # the probe, and `cancellations` collects the evidence for that. With evidence, `siblings_wait_in`
-  # is the current epoch. The `siblings` then wait until the cluster has answered the probe's
-  # outcome, whose number is `ended`. The offline breaker has a flag of its own for this, because
-  # each of its openings begins another epoch.
+  # In a group of tasks, the rejection of a sibling can cancel the probe. Once that has been seen,
+  # siblings wait for the probe instead of being rejected:
+  #   - `cancellations`: collects the evidence that rejections cancel probes.
+  #   - `siblings_wait_in`: the epoch in which siblings wait. The offline breaker has a separate
+  #     flag for this, because each of its openings begins another epoch.
+  #   - `siblings`: the siblings that wait now.
+  #   - `ended`: outcomes are numbered, and this is the number of the probe's outcome. The siblings
+  #     wait until the cluster has answered the report with that outcome.
   defstruct [:waiting, :asking, :granted, :pause, :siblings_wait_in, :ended] ++
               [:asked_at, :unanswered_at, :ask_at, :backlog, siblings: %{}, waiters: %Waiters{}] ++
               [heard: %HeardMode{}, advice: %Advice{}, cancellations: %Cancellations{}]
@@ -75,8 +99,8 @@ defmodule Brama.Admission.Decide do
   @type via :: :call | :acquire | :available
 
   @typedoc """
-  What the circuit's process knows of a caller. `lineage` is the caller, and the processes for which
-  it is a task.
+  What the circuit's process knows of a caller. `lineage` is the calling process, the process that
+  has started it as a `Task`, and so on. `starter` is the process that has started or spawned it.
   """
   @type caller :: %{
           :via => via(),
@@ -88,8 +112,8 @@ defmodule Brama.Admission.Decide do
 
   # The `retry_after` of a rejection for which the cluster has given no time, in milliseconds.
   @retry_soon 100
-  # The fields of a `Brama.Permit` whose call passes with a probe. Its generation is 0, so its
-  # outcome counts only in the circuit's totals, and cannot change the state.
+  # The fields of a `Brama.Permit` for a call that is admitted inside or beside a probe, without a
+  # permit from the cluster. It gets generation 0, so its outcome cannot change the circuit's state.
   @beside_probe [epoch: {nil, 0, :none}, nested: true, slow_at: nil]
   # A sibling that has waited so many milliseconds, or a quarter of its timeout, is overdue. Up to
   # `@max_overdue` of those are admitted beside one probe.
@@ -118,7 +142,8 @@ defmodule Brama.Admission.Decide do
     update_in(circuit.admission.waiting, &:gb_trees.insert(key, caller, &1))
   end
 
-  # The end of a caller's wait. Holds and registrations also have their own deadlines.
+  # When a caller stops waiting, or `nil` if it needs no timer under this decision. The wait can end
+  # earlier, because a hold and the wait for a first view have deadlines too.
   defp deadline(%{permit: permit, since: since} = caller, decision) do
     longest = Settings.get().acquire_timeout
     timeout = permit.options[:timeout]
@@ -136,7 +161,8 @@ defmodule Brama.Admission.Decide do
       timeout ->
         since + min(longest, div(timeout, 10))
 
-      # A task can have a timeout that the client cannot see.
+      # The caller is a task, and `Task.await/2` can have a timeout that the client cannot see. So
+      # it waits less.
       decision != :hold and match?([_, _ | _], caller.lineage) ->
         since + div(longest, 4)
 
@@ -145,7 +171,7 @@ defmodule Brama.Admission.Decide do
     end
   end
 
-  # The end of a wait that may take a quarter of the call's deadline.
+  # The end of a wait that takes a quarter of the call's timeout, and at most `longest` ms.
   defp wait_deadline(permit, longest),
     do: permit.asked_at + min(longest, div(permit.options[:timeout] || 4 * longest, 4))
 
@@ -211,8 +237,8 @@ defmodule Brama.Admission.Decide do
   end
 
   @doc """
-  Resets the advice after a closing or a new open period, and the evidence about siblings after a
-  closing. The gate must be up to date.
+  Resets `advice` after a closing or a new open period. Resets `cancellations` after a closing. The
+  gate must be up to date.
   """
   @spec follow_gate(State.t()) :: State.t()
   def follow_gate(%{gate: gate, admission: admission} = circuit) do
@@ -272,18 +298,21 @@ defmodule Brama.Admission.Decide do
     end
   end
 
-  # The list of "Decide" in docs/internals/protocol.md. `State.decision/1` finds the step that
-  # applies to the circuit, and this function takes that step for one caller. It returns the circuit
-  # if the caller has its answer.
+  # The nine checks. `State.decision/1` finds the check that applies to the circuit now, and this
+  # function makes that check for one caller. It returns the circuit if the caller has its answer.
+  # Otherwise it says what `serve/1` must do: `:wait`, `:register` the circuit, `:ask` for a permit,
+  # or `{:refuse, pause}` if the caller cannot be a probe.
 
   # 1. Inside a probe. The call shares the permit of that probe.
   defp decide(circuit, :inside_probe, caller), do: admit(circuit, caller, @beside_probe)
 
-  # 2. View. A heard mode has replaced the view in the decision.
+  # 2. View. It is out of date (`:stale`), or there is none (`:missing`). If a heard mode applies,
+  # the decision is that of the mode, and these clauses are not reached.
   defp decide(_circuit, :stale, _caller), do: :wait
   defp decide(_circuit, :missing, _caller), do: :register
 
-  # 3. Offline breaker. While it is open or closed, the decision is that of step 5 or 9.
+  # 3. Offline breaker, while it is half-open. An open one uses the clause of check 5, and a closed
+  # one that of check 9.
   defp decide(%{breaker: breaker} = circuit, :local_probe, caller) do
     if breaker.probe_until == nil or Clock.passed?(breaker.probe_until) do
       until = Clock.deadline(breaker.rules.probe_timeout)
@@ -333,7 +362,7 @@ defmodule Brama.Admission.Decide do
   defp decide(%{view: %{shedding: %{}} = view} = circuit, :share, %{permit: permit} = caller) do
     {passes?, circuit} =
       cond do
-        # An inner call passes.
+        # A call inside another running call of this circuit passes with that outer call.
         permit.slot_owner -> {true, circuit}
         view.limit -> get_and_update_in(circuit.reports.load, &Load.admit(&1, permit.paid))
         # The call has passed the random draw already, in `Brama.available?/2`.
@@ -354,8 +383,8 @@ defmodule Brama.Admission.Decide do
   # 9. Admit.
   defp decide(circuit, :all, caller), do: admit(circuit, caller, [])
 
-  # The caller cannot be a probe. It waits if it is a sibling and siblings wait, and is otherwise
-  # rejected.
+  # The caller cannot be a probe. If it is a sibling, and rejections have been seen to cancel
+  # probes, it waits for the probe. Otherwise it is rejected.
   defp refuse(circuit, key, %{permit: permit} = caller, pause) do
     probes = for probe <- Siblings.probes_beside(circuit, caller), do: probe.permit
 
@@ -370,7 +399,8 @@ defmodule Brama.Admission.Decide do
     end
   end
 
-  # Rejects a call after the open period. `Brama.available?/2` gives its caller no time to retry.
+  # Rejects a call after the open period, with a time to retry that grows with each rejection.
+  # `Brama.available?/2` returns no such time, so its rejection leaves `advice` as it is.
   defp advise(circuit, %{via: :available} = caller, pause), do: reject(circuit, caller, pause)
 
   defp advise(circuit, caller, pause) do
@@ -390,7 +420,7 @@ defmodule Brama.Admission.Decide do
     changes = %{reason: reason, reason_text: reason || "", explanation: shedding.explanation}
     retry_after = shedding.retry_after || @retry_soon
 
-    # `Brama.available?/2` gives its caller no time to retry.
+    # `Brama.available?/2` returns no time to retry, so its rejection leaves `backlog` as it is.
     {retry_after, circuit} =
       if caller.via == :available,
         do: {retry_after, circuit},

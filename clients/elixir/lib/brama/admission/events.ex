@@ -5,15 +5,19 @@ defmodule Brama.Admission.Events do
   # A program can subscribe to the events of one circuit, of one scope, or of all circuits. For
   # example, when `payments` opens, a subscriber gets `{:brama_event, %{event: :circuit_opened,
   # connection: "payments", ...}}`. The public API calls a circuit's identifier its *connection*.
-  # Events of this VM's circuits also go to the handlers of telemetry.
+  # The events of circuits that this VM has registered also go to the handlers of `:telemetry`.
+  # Other circuits of the cluster are *foreign*.
   #
   # The registry `Brama.Subscribers` has each subscription under `{topic, connection, scope}`, where
-  # `nil` means any. The value is `{owner, wanted events, mailbox of its filter}`. If a subscription
-  # has a filter, its events go to that mailbox instead of the owner.
+  # `nil` means any. The *topic* is `:success`, `:failure` or `:other`. The value is `{subscribing
+  # process, wanted events, mailbox}`. A subscription can have a *filter*, a function of the program
+  # that selects events. Its events then go to the filter's mailbox, and not directly to the
+  # subscriber.
 
   alias Brama.Status
   alias Brama.Base.{Mailbox, Name, Telemetry}
 
+  # The metadata of these events has the circuit's `reason`.
   @with_reason [:failure, :circuit_opened, :circuit_closed, :circuit_reset]
   # Other names by which a subscriber can ask for these events.
   @aliases %{
@@ -39,7 +43,9 @@ defmodule Brama.Admission.Events do
   def announce(type, status, previous, metadata \\ %{}),
     do: Telemetry.defer(publish(type, status, previous, metadata))
 
-  @doc "Sends an event to the subscribers, and returns what is left for telemetry."
+  @doc """
+  Sends an event to the subscribers. Returns the events for telemetry, which the caller must emit.
+  """
   @spec publish(atom(), map(), Status.state(), map()) :: [Telemetry.event()]
   def publish(type, status, previous, metadata \\ %{}),
     do: notify(type, about(type, status, previous, metadata))
@@ -68,7 +74,10 @@ defmodule Brama.Admission.Events do
     %{connection: status.identifier, scope: status.scope, data: data}
   end
 
-  @doc "Sends an event with its `connection`, `scope` and `data`, like `publish/4`."
+  @doc """
+  Sends an event to the subscribers, and returns the events for telemetry. The map has the
+  `connection`, the `scope` and the `data` of the event.
+  """
   @spec notify(atom(), map()) :: [Telemetry.event()]
   def notify(type, %{data: data} = about) do
     deliver(type, about, :own)
@@ -107,7 +116,10 @@ defmodule Brama.Admission.Events do
     ArgumentError -> []
   end
 
-  @doc "The topic of an event in the registry. Outcomes are frequent, so they have their own."
+  @doc """
+  The topic of an event in the registry. Successes and failures are frequent, so each has its own
+  topic. Sending them then skips the subscribers of other events.
+  """
   @spec topic(atom()) :: :success | :failure | :other
   def topic(type), do: if(type in [:success, :failure], do: type, else: :other)
 

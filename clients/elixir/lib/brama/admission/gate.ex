@@ -9,23 +9,35 @@ defmodule Brama.Admission.Gate do
   # their rejections from the gate's `status`. With any other value they ask the process.
   #
   # An *epoch* is the time between two changes of the circuit's state, and a success must count for
-  # the epoch that has admitted it. So each epoch has its own counter `successes`. The process
-  # retires a counter by making it negative, so each success is either collected with its epoch or
-  # refused. The counters in `shared` last as long as the circuit.
+  # the epoch that has admitted it. So each epoch has its own counter `successes`. When an epoch
+  # ends, the process takes the count, and *retires* the counter by making it negative. A caller
+  # that adds to it afterwards sees the negative result, and knows that its success was not counted.
+  # The counters in `shared` last as long as the circuit.
   #
   # Callers also ask the process in these cases:
-  #   - The process must monitor the call: see `tracks?/2`.
-  #   - The circuit is `probing`: a call tests the dependency, and the calls inside it must pass.
-  #   - The VM has stood still for seconds since the `pause` that the gate knows, so the decision
-  #     can be out of date.
-  #   - A call would be rejected at `counts_at` or later. The process must count it for
-  #     `Brama.Admission.OwnBreaker`.
+  #   - The process must monitor the call, because it can become slow or comes from
+  #     `Brama.acquire/2`.
+  #   - `probing` is true: a *probe* runs, the call with which a half-open circuit tests its
+  #     dependency. Calls inside the probe must pass, and only the process can recognize them.
+  #   - The VM has stood still for 3 s or more, so the decision can be out of date. `pause` is the
+  #     last such standstill that the gate knows.
+  #   - A call would be rejected at the time `counts_at` or later. The process keeps a model of the
+  #     breaker that this VM would have without Brama, and must count that call for it.
   #
-  # `down` says that an adaptive circuit has stopped the fleet. `readiness` says when a consumer of
-  # a queue should try its next call. Each call copies the gate, so `status` has the term of an
-  # error, which can be large, only while all calls are rejected.
+  # The other fields:
+  #   - `retry_at` and `cause`: when a rejected call should try again, and why it is rejected.
+  #   - `slow_ms`: a call that runs for longer counts as slow.
+  #   - `every_ms`: the longest time that the cluster allows between two reports.
+  #   - `slot`: the counters in which an adaptive circuit counts its running calls.
+  #   - `down`: an adaptive circuit rejects nearly all calls, because its dependency is down.
+  #   - `readiness`: when a consumer of a queue should try its next call.
+  #   - `options` and `follows`: the default options of calls, and the choice `follow_deployment`.
   #
-  # The cleanup of idle circuits reads the gate too, so it wakes no process.
+  # Each call copies the gate out of ETS, and the error in `status` can be a large term. So `status`
+  # has that term only while all calls are rejected.
+  #
+  # A periodic cleanup removes idle circuits. It reads the gate too, so it need not wake their
+  # processes.
 
   alias Brama.Status
   alias Brama.Admission.{Decide, Readiness, WorkQueue}
@@ -38,15 +50,18 @@ defmodule Brama.Admission.Gate do
   @type t :: %__MODULE__{}
 
   @retired -(2 ** 62)
-  # The indexes in `shared`.
+  # The indexes in `shared`: the rejected and the ignored calls, the time of the last success, the
+  # count of successes that wakes the process, whether a report waits, since when the circuit is
+  # idle, and whether the log knows of rejections.
   @counters %{rejected: 1, ignored: 2}
   @last_success 3
   @wake_at 4
   @waiting 5
   @idle_since 6
   @rejecting 7
-  # The first rejected call tells the circuit's process, which tells the log. The value at
-  # `@rejecting` says how far that message has come, and is 0 before it.
+  # The log has one line when a circuit begins to reject calls. The first rejected call tells the
+  # circuit's process, which tells the log. The value at `@rejecting` is 0 at first, then
+  # `@told_circuit`, and then `@told_log`.
   @told_circuit 1
   @told_log 2
   @never 2 ** 62
@@ -85,7 +100,10 @@ defmodule Brama.Admission.Gate do
         do: pid
   end
 
-  @doc "Says whether the circuit has something to report, and since when it is idle and can go."
+  @doc """
+  Tells the cleanup whether the circuit has something to report, and since when it is idle.
+  `idle_since` is `nil` if the circuit must not be removed.
+  """
   @spec put_activity(t(), boolean(), integer() | nil) :: :ok
   def put_activity(gate, waiting?, idle_since) do
     if waiting?, do: WorkQueue.add(gate.pid)
@@ -106,7 +124,10 @@ defmodule Brama.Admission.Gate do
   @spec size() :: non_neg_integer()
   def size, do: :ets.info(__MODULE__, :size)
 
-  @doc "Replaces the gate if callers see a difference. Only rejected ones read the failure count."
+  @doc """
+  Writes the gate into ETS if it differs from `old`. While all calls are admitted, another failure
+  count is no difference, because only rejected callers read that count.
+  """
   @spec publish(t(), t(), Name.t()) :: term()
   def publish(gate, old, name) do
     old =
@@ -117,7 +138,10 @@ defmodule Brama.Admission.Gate do
     if gate != old, do: :ets.insert(__MODULE__, {name, gate})
   end
 
-  @doc "Whether the circuit monitors the caller and times the call. It does for each probe."
+  @doc """
+  Whether the circuit's process must monitor the caller and time the call. `via` is the function of
+  `Brama` that asks. The process also monitors each probe, whatever this function says.
+  """
   @spec tracks?(t(), Decide.via()) :: boolean()
   def tracks?(gate, via), do: via == :acquire or (via == :call and gate.slow_ms != nil)
 
@@ -167,7 +191,7 @@ defmodule Brama.Admission.Gate do
   @spec begin_rejections(t()) :: :ok
   def begin_rejections(gate), do: :atomics.put(gate.shared, @rejecting, @told_log)
 
-  @doc "Whether the log must now say that calls pass again. That is true only once for each end."
+  @doc "Whether the log must now say that calls pass again. It is true once for each recovery."
   @spec end_rejections(t()) :: boolean()
   def end_rejections(gate),
     do:
@@ -180,7 +204,10 @@ defmodule Brama.Admission.Gate do
   @spec last_success(t()) :: integer()
   def last_success(gate), do: :atomics.get(gate.shared, @last_success)
 
-  @doc "Sends `:collect` to the circuit when so many successes wait, and never for `nil`."
+  @doc """
+  Makes a caller send `:collect` to the circuit's process when `count` successes wait in the
+  counter. With `nil`, no caller does.
+  """
   @spec wake_at(t(), pos_integer() | nil) :: term()
   def wake_at(gate, count) do
     :atomics.put(gate.shared, @wake_at, count || 0)

@@ -4,21 +4,28 @@ defmodule Brama.Admission.HeardMode do
   #
   # A *mode* is an operator's order to reject all calls of a circuit (`forced_open`), or to admit
   # all. A client normally learns it from a *view*, the message in which a node says what to do with
-  # a circuit. The client ignores the views of a node without a quorum, because they can be out of
-  # date. But an old order is better than none, so the client remembers the mode of such a view: the
-  # *heard mode*.
+  # a circuit. A node has a *quorum* while it is in touch with a majority of the nodes. The client
+  # ignores the views of a node without a quorum, because those views can be out of date. But an old
+  # order is better than none, so the client remembers the mode of such a view: the *heard mode*.
   #
   # For example, an operator forces a circuit open for an hour, and then two of the three nodes
   # fail. A VM that starts now gets no valid view, and would call the dependency. The third node
-  # still tells it the mode, so it rejects calls for the rest of the hour.
+  # still tells the mode, so the client rejects calls for the rest of the hour.
   #
   # The client obeys a heard mode only if it finds no quorum: each node has answered without one or
-  # has failed, a call's wait for a view has run out, or the client is offline. Of two views, the
-  # one with the higher *revision* is newer. A newer view without a mode lifts the known mode.
+  # has failed, a call's wait for a view has run out, or the client is offline. Each view has a
+  # *revision*, a number that rises with each change in the cluster. So the view with the higher
+  # revision is newer. A newer view without a mode lifts the known mode.
   #
-  # `revision` is `nil` while these nodes have said nothing newer than the circuit's own view. Once
-  # the struct is `obeyed`, `mode` replaces the mode of that view, also if it is `nil`. The calls of
-  # a circuit that begins offline wait for these nodes until `awaited_until`.
+  # The fields:
+  #   - `cluster_id`: the cluster of the nodes without a quorum.
+  #   - `revision`: that of their newest view, or `nil` if none is newer than the circuit's own
+  #     view.
+  #   - `mode`: the mode in that view, or `nil` if it has none.
+  #   - `obeyed`: the client has found no quorum. `mode` then replaces the mode of the circuit's own
+  #     view, and `nil` lifts it.
+  #   - `awaited_until`: a circuit can be first used while the client is offline. Its calls then
+  #     wait until this time for a node to tell a mode.
   #
   # See "Modes without a quorum" in docs/internals/protocol.md.
 
@@ -48,7 +55,10 @@ defmodule Brama.Admission.HeardMode do
   @spec obey(t()) :: t()
   def obey(heard), do: %{heard | obeyed: heard.revision != nil}
 
-  @doc "Ends the wait for the nodes, and obeys: each has answered or failed, or the time is over."
+  @doc """
+  Ends the wait for the nodes, because each has answered or failed, or the time is over. The heard
+  mode then decides.
+  """
   @spec surveyed(t()) :: t()
   def surveyed(heard), do: obey(%{heard | awaited_until: nil})
 

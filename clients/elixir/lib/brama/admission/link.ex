@@ -11,13 +11,15 @@ defmodule Brama.Admission.Link do
   #   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
   #     and when to report them.
   #   - mode: an operator's order to reject all calls of a circuit, or to admit all.
-  #   - permit: the cluster's permission for one probe.
+  #   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
   #   - suspension: the cluster tells this client to reject its own calls, because they fail while
   #     those of other clients succeed.
-  #   - sampled call: one of a random share of calls that is reported at once. In a large fleet,
-  #     only these count for failures in a row.
+  #   - sampled call: in a large fleet, a client picks a random share of its calls, and reports
+  #     those at once. Only these sampled calls count for failures in a row.
   #   - regular report: the report of all waiting outcomes, about once a second.
   #   - early report: a report that is sent at once, because an outcome can change a decision.
+  #   - quorum: a node has a quorum while it is in touch with a majority of the nodes. Only then are
+  #     its answers sure to be current.
 
   alias Brama.Base.Name
 
@@ -30,7 +32,10 @@ defmodule Brama.Admission.Link do
   @doc "Whether all nodes refuse connections."
   @callback down?() :: boolean()
 
-  @doc "Whether a node without a quorum would tell the mode of a new circuit."
+  @doc """
+  Whether the client is in touch with a node that has no quorum. Such a node cannot decide, but it
+  can tell the mode of a new circuit.
+  """
   @callback hears_modes?() :: boolean()
 
   @doc "The ids under which this VM has lately sent reports. A suspension names one of them."
@@ -42,24 +47,33 @@ defmodule Brama.Admission.Link do
   @doc "The time between two regular reports."
   @callback report_interval() :: pos_integer()
 
-  @doc "The time that a client of a large fleet adds to its timeouts. It is 0 in a small one."
+  @doc """
+  The time that a client of a large fleet adds to its own timeouts for the cluster, because the
+  nodes are busy. It is 0 in a small fleet.
+  """
   @callback extra_wait() :: non_neg_integer()
 
-  @doc "A call waits for a view for this time, so the session must find a node that answers."
+  @doc """
+  A call is waiting for a view, and gives up after the given time. The session must find a node that
+  answers before then.
+  """
   @callback hurry(non_neg_integer()) :: term()
 
-  @doc "The calling circuit has outcomes or a registration for an early report."
+  @doc """
+  Asks for an early report of the calling circuit. It has outcomes to send, or must be created in
+  the cluster. Unless the report is `urgent?`, the node may delay it for a moment.
+  """
   @callback report_due(urgent? :: boolean()) :: term()
 
-  @doc "The interval of regular reports has this new limit."
+  @doc "The cluster wants a regular report at least once in the given time."
   @callback limit_report_interval(pos_integer()) :: term()
 
   @doc "Asks for a permit until the deadline. The calling circuit then gets `{:permit, answer}`."
   @callback request_permit(Name.t(), id :: String.t(), until :: integer()) :: term()
 
-  @doc "The circuit has given up so many outcomes."
+  @doc "The circuit has dropped this number of outcomes, because too many waited for a report."
   @callback count_dropped(pos_integer()) :: term()
 
-  @doc "The cluster has refused a registration, with this message."
+  @doc "The cluster has refused to create the circuit, with this message."
   @callback note_error(String.t()) :: term()
 end

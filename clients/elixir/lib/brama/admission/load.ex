@@ -5,26 +5,37 @@ defmodule Brama.Admission.Load do
   # An overloaded dependency recovers only if fewer calls run at a time. So the cluster can give
   # each client of an adaptive circuit a *limit*, as a part of the circuit's *view* (what a node
   # tells the client to do). To find that limit, the cluster needs each client's *load*: how many
-  # calls run, how long the last success took, and which timeout calls have. If no call states a
-  # timeout, the duration of the last call that timed out serves as a guess.
+  # calls run, how long the last success took, and the timeout of the last call that had one. If no
+  # call has a known timeout, the client sends the duration of the last call that timed out. That is
+  # the *guessed timeout*.
   #
-  # A call must pass three checks of the limit:
-  #   - `share`: it passes with this probability.
-  #   - `running`: it needs a free *slot*, and each running call takes one. A limit of 2.4 gives 3
-  #     slots with a probability of 0.4, and otherwise 2. That rounding is drawn again when a call
-  #     ends, so that asking again gains nothing.
-  #   - `rate`: it takes a token from a bucket that gains so many tokens a second. A rate of 0 turns
-  #     this check off.
+  # A limit has three numbers, and a call must pass a check for each:
+  #   - `share`: the call passes with this probability.
+  #   - `running`: how many calls may run at a time. Each running call takes one *slot*, and a new
+  #     call needs a free one. A fraction is rounded at random: 2.4 gives 3 slots with a probability
+  #     of 0.4, and otherwise 2. There is always at least one slot. The rounding changes only when a
+  #     call ends. Otherwise a rejected caller could ask again and again until it gets the third
+  #     slot.
+  #   - `rate`: how many calls may begin in a second. A bucket gains that many tokens a second, and
+  #     each call takes one. A rate of 0 turns this check off.
   #
-  # A call that never ends must not keep its slot. So time passes in spans of the limit's
-  # `max_call_ms`. `young` counts the calls that began in this span, and `old` those of the span
-  # before. With a span of 2 s, a call that never ends is forgotten after 2 to 4 s. `last` has the
-  # figures of the latest calls.
+  # A call that never ends must not keep its slot. So time is divided into *spans*, whose length the
+  # limit states as `max_call_ms`. Without a limit, a span has 10 minutes. Only the calls that began
+  # in the current or the previous span count as running. So a call is forgotten after one to two
+  # spans: with a span of 2 s, after 2 to 4 s.
   #
-  # These three are atomics, which callers change without a message. Each admitted call has a
-  # `Brama.Permit`, whose `slot` is `{its counter, last}`. A call inside another call of the same
-  # circuit shares the slot of that *slot owner*. It gets `nil` as its counter, so it is timed, but
-  # does not count as running.
+  # The fields `young`, `old` and `last` are atomics, so callers change them without a message:
+  #   - `young`: counts the running calls of the current span, which began at `young_since`.
+  #   - `old`: counts the running calls of the previous span.
+  #   - `last`: has the number of calls that have ended, the duration of the last success, the last
+  #     known timeout, and the guessed timeout.
+  #
+  # `tokens` is the content of the bucket at the time `filled_at`.
+  #
+  # Each admitted call has a struct `Brama.Permit`. Its field `slot` is `{counter, last}`, where the
+  # counter is the one in which the call counts as running. A call inside another call of the same
+  # circuit uses the slot of that outer call, its *slot owner*. Such an inner call has `nil` as its
+  # counter. Its duration is measured, but it does not count as running.
   #
   # See "Limit" in docs/internals/protocol.md.
 
@@ -44,7 +55,8 @@ defmodule Brama.Admission.Load do
   def follow(load, view) do
     if view.report["load"] || view.limit do
       load = %{advance(load || new(Clock.now())) | limit: view.limit}
-      # A shorter span must not forget the calls that have just begun.
+      # The new limit can have a shorter span. Move the start of the current span forward, or the
+      # calls that have just begun would be forgotten at once.
       %{load | young_since: max(load.young_since, Clock.now() - span(load))}
     end
   end
@@ -57,8 +69,8 @@ defmodule Brama.Admission.Load do
   @doc """
   Whether a call passes the three checks. A call that passes takes a token.
 
-  `paid?` says that the caller has asked `Brama.available?/2` first, which has passed the share and
-  taken the token. Such a call only needs a free slot.
+  `paid?` says that the caller has asked `Brama.available?/2` first, which has made the check of
+  `share` and has taken the token. Such a call only needs a free slot.
   """
   @spec admit(t(), boolean()) :: {boolean(), t()}
   def admit(%{limit: limit} = load, paid?) do
@@ -103,14 +115,19 @@ defmodule Brama.Admission.Load do
     if running, do: :atomics.sub(running, 1, 1), else: :ok
   end
 
-  # A success that takes longer than a guessed timeout refutes it.
+  # A success that takes longer than the guessed timeout shows that the guess is wrong. So the guess
+  # is dropped.
   defp succeed(last, took) do
     put(last, :success_us, max(took, 1))
     guess = :atomics.get(last, @indexes.timed_out_ms)
     if guess > 0 and div(took, 1000) > guess, do: put(last, :timed_out_ms, 0)
   end
 
-  @doc "Gives a failure its duration, if the view asks for the load."
+  @doc """
+  Adds its duration to a failed outcome, if the view asks for the load. From those durations, the
+  cluster learns after how long calls really fail. `facts` are what the client has read from the
+  error, and the report sends the duration with them.
+  """
   @spec timed(Outcome.t(), Permit.t()) :: Outcome.t()
   def timed(%{kind: :failures} = outcome, %{slot: {_, _}} = permit) do
     took =
@@ -122,8 +139,8 @@ defmodule Brama.Admission.Load do
   def timed(outcome, _permit), do: outcome
 
   @doc """
-  States the load in each item (entry) of a report. The number is the probability with which the
-  client samples a success for an early report.
+  Writes the load into each item (entry) of a report. The argument `share` is not that of the limit:
+  it is the probability with which the client picks a success to report it at once.
   """
   @spec state(t() | nil, [{term(), map()}], number()) :: {[{term(), map()}], t() | nil}
   def state(nil, items, _share), do: {items, nil}

@@ -12,18 +12,29 @@ defmodule Brama.Admission.OfflineBreaker do
   # breaker, and a failure opens it again. If the probe has not ended after 30 s, another call may
   # probe.
   #
-  # `rules` are a policy with all defaults filled in. They can also have a failure rate (`rate`,
-  # `min_calls` and `window`). A *class* is a kind of failure, such as "503". The classes in
-  # `rules.classes` have limits of their own, and `runs` has their failures in a row. `failures`
-  # counts all others. Each change of the state gives the breaker a new `generation`, which tells
-  # current calls from earlier ones.
+  # `rules` are a policy with all defaults filled in. They can also have a failure rate: the breaker
+  # then opens if the last `rules.window` ms have at least `min_calls` calls, and the share `rate`
+  # of them has failed. A *class* is a kind of failure, such as "503". `rules.classes` says for some
+  # classes how many of their failures in a row open the breaker.
+  #
+  # The other fields:
+  #   - `runs`: the failures in a row of each class in `rules.classes`.
+  #   - `failures`: the failures in a row of all other classes.
+  #   - `window`: the recent calls, for the rate.
+  #   - `generation`: a new number after each change of the state. A call remembers it, so that the
+  #     outcome of a call from an earlier state can be left out.
+  #   - `since`: when the current state began.
+  #   - `expiry`: the length of this open period, or `nil` for that of the rules.
+  #   - `openings`: how often the breaker has opened since it was closed. A `:progressive` policy
+  #     makes each open period longer than the last.
+  #   - `probe_until`: when another call may probe, if the running probe has not ended by then.
   #
   # Two flags last until the breaker closes:
-  #   - `inherited`: something else than its own count has opened it, such as the last known state
-  #     of the shared circuit. `Brama.Admission.OwnBreaker` then says how long it stays open after a
-  #     failed probe.
-  #   - `siblings_wait`: calls that begin together with a probe wait for its end, because their
-  #     rejection has been seen to cancel probes.
+  #   - `inherited`: the breaker was not opened by its own count of failures, but for example
+  #     because the shared circuit was open. After a failed probe, it then stays open only as long
+  #     as a breaker of this VM alone would, which can be as short as 5 s.
+  #   - `siblings_wait`: calls that begin together with a probe wait for its end, instead of being
+  #     rejected. The flag is set once such rejections have made the program cancel a probe.
   #
   # See "Offline" in docs/internals/protocol.md.
 

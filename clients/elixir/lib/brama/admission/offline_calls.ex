@@ -14,7 +14,9 @@ defmodule Brama.Admission.OfflineCalls do
   # names the view's *generation*, the number of the circuit's current state. No item is sent if the
   # circuit is closed, or if an operator has overruled it with a *mode*.
   #
-  # The struct has a `generation` only while its item waits for a report.
+  # `probe_began` is the start of the last successful probe, and `failure_ended` the end of the last
+  # failure. `generation` is set only while the item is *due*, which means that it waits for a
+  # report.
   #
   # See "Report an offline probe" in docs/internals/protocol.md.
 
@@ -41,7 +43,8 @@ defmodule Brama.Admission.OfflineCalls do
   def successes(calls, _count), do: calls
 
   @doc """
-  The circuit is online again. Makes the item due if the view needs it, or else forgets all.
+  The circuit is online again. If the view says open or half-open and has no mode, the item becomes
+  due. Otherwise the calls are forgotten.
   """
   @spec online(t(), View.t()) :: t()
   def online(calls, view) do

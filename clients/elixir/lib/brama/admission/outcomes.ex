@@ -4,31 +4,36 @@ defmodule Brama.Admission.Outcomes do
   #
   # A client does not report each call. It adds outcomes up in *items*, the entries of a report. An
   # item has counts, from which the cluster can still tell failures in a row. For example, the calls
-  # F F S F F F S F (F for a failure, S for a success) give 6 failures and 2 successes, with 2
-  # leading failures, 1 trailing failure, and at most 3 failures in a row.
+  # F F S F F F S F (F for a failure, S for a success) give 6 failures and 2 successes. The item
+  # also says that 2 failures came before the first success (*leading*), that 1 came after the last
+  # success (*trailing*), and that at most 3 came in a row.
   #
-  # A new item begins for another generation, for a probe, and for a failure whose class has another
-  # rule. From 64 items on, failures are no longer kept apart. At 128, an outcome that fits into no
-  # item is `dropped`. The list has the newest item first.
+  # A new item begins for another generation, for a probe, and for a failure that another rule of
+  # the policy counts than the failure before it. Once 64 items wait, failures of different rules
+  # share an item. Once 128 wait, an outcome that fits into none of them is lost, and `dropped`
+  # counts it. `items` has the newest item first.
   #
-  # Old failures must not open a circuit that has recovered. So the items that began before the
-  # argument `cutoff` will count in the totals only, and newer outcomes begin another item.
+  # Old failures must not open a circuit that has recovered. So several functions take a time
+  # `cutoff`. An item that began before it will count in the totals only. A new outcome is therefore
+  # not added to such an item, but begins another.
   #
   # `period` is an item with the calls of the current generation since the last regular report.
-  # Early reports have more than their share of failures, so the cluster computes rates only from
-  # the period. It travels in the field `sample`.
+  # Failures are often reported early, so a rate over all reports would look too high. The cluster
+  # therefore computes rates only from the period. A report sends it in the field `sample`.
   #
-  # The reason of an item can be a `Brama.Outcome.Reason`, which holds an error of any size. So only
-  # the newest 8 items keep their errors, and older ones keep the text. The `facts` of an item are
-  # pairs of a key and an entry, newest first.
+  # The *reason* of an item describes its last failure. At first it can be a `Brama.Outcome.Reason`,
+  # which holds the whole error, of any size. To save memory, only the newest 8 items keep that
+  # struct, and older ones keep its text. The `facts` of an item are `{key, entry}` pairs, newest
+  # first. Failures with the same class and facts have the same key, and share an entry.
   #
   # Terms:
   #   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
   #     and when to report them.
-  #   - generation: a number that the cluster raises when a circuit changes its state or stops the
-  #     fleet. A call belongs to the generation that has admitted it.
-  #   - totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
-  #     counts only there, and cannot change the state.
+  #   - generation: a number that the cluster raises when a circuit changes its state, and when an
+  #     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in
+  #     which it was admitted.
+  #   - totals: the circuit's statistics. An outcome that is reported with generation 0 counts only
+  #     there, and cannot change the circuit's state.
   #   - probe: a real call that tests whether the dependency is back, while the circuit is
   #     half-open.
   #   - class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
@@ -36,6 +41,7 @@ defmodule Brama.Admission.Outcomes do
   #   - facts: what the client reads from an error, such as its status and its code.
   #   - regular report: the report of all waiting outcomes, about once a second.
   #   - early report: a report that is sent at once, because an outcome can change a decision.
+  #   - slow call: a call that runs for longer than the policy's `slow_call_duration`.
   #
   # See "Items" in docs/internals/protocol.md.
 
@@ -47,6 +53,7 @@ defmodule Brama.Admission.Outcomes do
   defstruct items: [], period: nil, dropped: 0
 
   @type t :: %__MODULE__{}
+  # A time in milliseconds, with a number that orders the events of one millisecond.
   @type stamp :: {integer(), non_neg_integer()}
 
   @max_items 128

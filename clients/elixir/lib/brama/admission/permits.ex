@@ -8,23 +8,29 @@ defmodule Brama.Admission.Permits do
   # the cluster gives out one at a time. A refusal states a pause, during which the client rejects
   # calls without asking.
   #
-  # A permit can arrive after its caller has left. For example, a call with a timeout of 20 ms waits
-  # for only 5 ms, and the answer takes 8 ms. The client then keeps the permit for the next call, or
-  # such calls would never probe. If no call takes it in time, the client gives it back, by
-  # reporting it with the outcome "ignored".
+  # A permit can arrive after its caller has left. A call waits for a permit for at most a quarter
+  # of its timeout. For example, a call with a timeout of 20 ms waits for 5 ms, but the answer takes
+  # 8 ms. The client then keeps the permit for the next call. Otherwise calls with short timeouts
+  # would never probe. If no call takes it in time, the client gives it back, by reporting it with
+  # the outcome "ignored".
   #
   # If the requests get no answer for 3 s (by default), this circuit alone goes *offline*: a breaker
-  # in this VM decides. Calls still cause a request, at most one a second, but do not wait for it.
+  # in this VM decides. Calls still cause a request, at most one a second, but do not wait for its
+  # answer.
   #
   # Terms:
-  #   - circuit: the state of the process that each circuit has in this VM, a
-  #     `Brama.Admission.State`.
+  #   - circuit: each circuit has one process in this VM. The argument `circuit` is the state of
+  #     that process, a `Brama.Admission.State`.
   #   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
   #     and when to report them.
-  #   - generation: a number that the cluster raises when a circuit changes its state or stops the
-  #     fleet. A call belongs to the generation that has admitted it.
-  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. It changes
-  #     with each change of the circuit's state, and tells current calls from late ones.
+  #   - generation: a number that the cluster raises when a circuit changes its state, and when an
+  #     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in
+  #     which it was admitted.
+  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. The
+  #     breaker in this VM numbers its states as the cluster does. Each call remembers the epoch of
+  #     its admission, so that its outcome cannot change a later state.
+  #   - gate: the row in ETS from which callers read a circuit's decision, without a message to the
+  #     circuit's process.
   #
   # See "Probes" in docs/internals/protocol.md.
 
@@ -33,20 +39,24 @@ defmodule Brama.Admission.Permits do
   alias Brama.Base.{Clock, Settings, Wire}
 
   @typedoc """
-  The answer to a request. `:probe` grants a permit, and `:admitted` admits the call without one.
-  Both have the generation. `:refused` has the pause in milliseconds. After `:unknown` the cluster
-  may have granted the permit, and after `:not_applied` it has not.
+  The answer to a request.
+    - `{:probe, generation}`: the cluster grants a permit.
+    - `{:admitted, generation}`: the call may run and needs no permit.
+    - `{:refused, pause}`: the client must not ask again for `pause` milliseconds.
+    - `:unknown`: no answer has come, and the cluster may have granted the permit.
+    - `:not_applied`: the request has failed, and the cluster has granted none.
   """
   @type answer :: {:probe | :admitted | :refused, integer()} | :unknown | :not_applied
 
-  # The milliseconds after a request without an answer, until a waiting call causes the next one.
+  # After a request without an answer, the client waits for so many milliseconds before the next.
   @retry_pause 100
   # The same pause for a circuit that is offline because its requests get no answer.
   @unanswered_pause 1_000
 
   @doc """
-  Whether a circuit that is offline for lack of answers must ask again, because a call has come
-  since its pause ended. No call waits for that request.
+  Whether the client must send a request for which no call waits. That applies to a circuit that is
+  offline because its requests get no answer. It asks again if a call has come since the end of the
+  pause after its last request.
   """
   @spec asks_alone?(State.t()) :: boolean()
   def asks_alone?(%{local: :unanswered, offline: false, admission: %{asking: nil}} = circuit),
@@ -67,7 +77,10 @@ defmodule Brama.Admission.Permits do
     }
   end
 
-  @doc "Keeps the clients of a large fleet from asking for a permit all at once."
+  @doc """
+  In a large fleet, waits for a random time before the first request. Otherwise all clients would
+  ask at the moment at which the circuit becomes half-open.
+  """
   @spec delay(State.t()) :: State.t()
   def delay(circuit) do
     case circuit.link.extra_wait() do
@@ -116,7 +129,10 @@ defmodule Brama.Admission.Permits do
 
   defp unanswered(circuit), do: circuit
 
-  @doc "The cluster has answered, or has sent another generation. So its view decides again."
+  @doc """
+  Ends the time in which the circuit is offline for lack of answers, so that its view decides again.
+  It runs when the cluster has answered, or has sent a view of another generation.
+  """
   @spec end_unanswered(State.t()) :: State.t()
   def end_unanswered(circuit) do
     circuit = put_in(circuit.admission.unanswered_at, nil)
@@ -124,7 +140,7 @@ defmodule Brama.Admission.Permits do
   end
 
   defp grant(circuit, fields) do
-    # A number is smaller than `nil`.
+    # `expires` can be `nil`. `min/2` then returns the number, which Elixir orders before `nil`.
     until = min(Clock.deadline(Settings.get().acquire_timeout), fields[:expires])
 
     put_in(circuit.admission.granted, %{fields: fields, epoch: State.epoch(circuit), until: until})

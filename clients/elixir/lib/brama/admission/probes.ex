@@ -8,15 +8,19 @@ defmodule Brama.Admission.Probes do
   # would never close. So a call inside a probe passes.
   #
   # Terms:
-  #   - circuit: the state of the process that each circuit has in this VM, a
-  #     `Brama.Admission.State`.
+  #   - circuit: each circuit has one process in this VM. The argument `circuit` is the state of
+  #     that process, a `Brama.Admission.State`.
   #   - gate: the row in ETS from which callers read a circuit's decision, without a message to the
   #     circuit's process.
-  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. It changes
-  #     with each change of the circuit's state, and tells current calls from late ones.
-  #   - lineage: a calling process, and the processes for which it is a task.
-  #   - sibling: a call that begins together with a probe of its circuit, before that probe is
-  #     100 ms old.
+  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. A
+  #     generation is a number that changes with the state, in the cluster or in this VM's breaker.
+  #     Each call remembers the epoch of its admission, so that its outcome cannot change a later
+  #     state.
+  #   - lineage: a calling process, the process that has started it as a `Task`, and so on.
+  #   - `Brama.Permit`: the struct that records the admission of a call. It is the `permit` in this
+  #     code.
+  #   - sibling: a call that begins before a probe of its circuit has run for 100 ms, as in a group
+  #     of parallel calls.
   #
   # See "Probes" in docs/internals/protocol.md.
 
@@ -26,9 +30,11 @@ defmodule Brama.Admission.Probes do
   alias Brama.Base.Clock
 
   @doc """
-  Whether a caller with this lineage is inside a probe. A probe counts until its time has expired
-  and its epoch has ended. So do the siblings that were admitted beside it, because a rejection
-  inside them would cancel it.
+  Whether a caller with this lineage is inside a probe. A probe that never ends stops covering calls
+  once both its `probe_timeout` has passed and its epoch is over.
+
+  A sibling that has waited too long for the probe can be admitted beside it. A call inside such a
+  sibling counts as inside the probe too, because its rejection could cancel the probe.
 
   A `GenServer` that a probe calls does not have the probe in its lineage, so its call is rejected.
   Once such a rejection has ended a probe, all calls count as inside the next probes of that epoch.
@@ -50,16 +56,19 @@ defmodule Brama.Admission.Probes do
   def all(%{running: running}), do: Enum.map(running.probes, &running.calls[&1])
 
   @doc """
-  Whether a probe of `Brama.call/3` runs. Callers must then ask the circuit's process, because the
-  gate cannot tell which of them are inside it.
+  Whether a probe runs that has come through `Brama.call/3`. Only such a probe can have calls inside
+  it. Callers must then ask the circuit's process, because the gate cannot recognize those calls.
   """
   @spec guarded?(State.t()) :: boolean()
   def guarded?(circuit), do: Enum.any?(all(circuit), &(&1.request.via == :call))
 
   @doc """
-  Ends a probe whose outcome is recorded. The cluster can now permit another probe, so the pause
-  after an earlier refusal ends. If the way in which the probe has ended shows that rejected
-  siblings cancel probes, siblings wait from now on.
+  Ends a probe whose outcome is recorded. If the cluster has refused a permit meanwhile, the client
+  has paused its requests. That pause ends now, because the cluster can allow another probe.
+
+  Some programs cancel a group of calls when one is rejected, so a rejected sibling cancels the
+  probe. If the `ending` of this probe shows that, later siblings wait for their probe instead of
+  being rejected.
   """
   @spec finish(State.t(), Permit.t(), Cancellations.ending()) :: State.t()
   def finish(

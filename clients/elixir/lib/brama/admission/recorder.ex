@@ -7,10 +7,11 @@ defmodule Brama.Admission.Recorder do
   # decision causes an *early report* at once. The node says which outcomes these are. For example,
   # 500 successes in a second cause one report, and a failure after them can cause another at once.
   #
-  # In a large fleet, stray failures would seem to come in a row if only they were reported early.
-  # There the node asks the client to *sample* a random share of its calls, such as 1 %, both
-  # successes and failures. Sampled calls are reported early, and only they count for failures in a
-  # row.
+  # The cluster counts failures in a row in the order in which they arrive. In a large fleet,
+  # unrelated failures would seem to come in a row, because the successes between them arrive later.
+  # So there the node asks the client to *sample* a random share of its calls, such as 1 %, both
+  # successes and failures. Sampled calls are reported early, and only sampled calls count for
+  # failures in a row.
   #
   # A report takes milliseconds, in which a busy VM could send many more calls to a dead dependency.
   # So when its own failures are enough to open the circuit, the client reports them at once, and
@@ -21,29 +22,35 @@ defmodule Brama.Admission.Recorder do
   # rejected, and otherwise they run. If no answer comes within the acquire timeout (1 s by
   # default), a breaker in this VM opens, and decides until the answer comes.
   #
-  # Two other outcomes begin a hold too, because they can change the state at once: that of a
-  # probe, and a failure with a time to retry if the policy obeys such times.
+  # Two other outcomes begin a hold too, because they can change the state at once. One is the
+  # outcome of a probe. The other is a failure with a `Retry-After`, if the policy obeys that.
   #
   # Terms:
-  #   - circuit: the state of the process that each circuit has in this VM, a
-  #     `Brama.Admission.State`.
+  #   - circuit: each circuit has one process in this VM. The argument `circuit` is the state of
+  #     that process, a `Brama.Admission.State`.
   #   - gate: the row in ETS from which callers read a circuit's decision, without a message to the
   #     circuit's process.
   #   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
   #     and when to report them.
-  #   - generation: a number that the cluster raises when a circuit changes its state or stops the
-  #     fleet. A call belongs to the generation that has admitted it.
-  #   - totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
-  #     counts only there, and cannot change the state.
-  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. It changes
-  #     with each change of the circuit's state, and tells current calls from late ones.
-  #   - item: the part of a report that has outcomes of one circuit and one generation.
+  #   - generation: a number that the cluster raises when a circuit changes its state, and when an
+  #     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in
+  #     which it was admitted.
+  #   - totals: the circuit's statistics. An outcome that is reported with generation 0 counts only
+  #     there, and cannot change the circuit's state.
+  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. The
+  #     breaker in this VM numbers its states as the cluster does. Each call remembers the epoch of
+  #     its admission, so that its outcome cannot change a later state.
+  #   - item: one entry of a report. It has the added-up outcomes of some calls of one circuit.
   #   - probe: a real call that tests whether the dependency is back, while the circuit is
   #     half-open.
-  #   - offline breaker: the breaker in this VM that decides while the cluster cannot, or during a
-  #     suspension.
-  #   - own breaker: a model of the breaker that this VM would have without Brama. It only says when
-  #     that breaker would probe.
+  #   - offline breaker: an ordinary breaker in this VM. It decides while the cluster cannot, and
+  #     while the cluster has suspended this client because only its calls fail.
+  #   - own breaker: a model of the breaker that this VM would have without Brama. It rejects no
+  #     call. The client uses it to choose when to test the dependency without the cluster.
+  #   - ramp: after a circuit has closed, the share of admitted calls rises gradually to all.
+  #   - shedding: an adaptive circuit rejects a part of the calls, because its dependency is
+  #     overloaded or down.
+  #   - stream: a connection on which a node sends each change of a circuit at once.
   #
   # See "When to report" and "Hold" in docs/internals/protocol.md.
 
@@ -53,27 +60,33 @@ defmodule Brama.Admission.Recorder do
   alias Brama.Base.{Clock, Name, Settings, Telemetry}
 
   defstruct [
-    # During a hold, calls wait until the cluster has answered the outcome with the number `mark`.
+    # The hold, or `nil`. Calls wait until the cluster has answered the outcome with the number
+    # `hold.mark`.
     :hold,
-    # The reporter knows that an early report waits: :can_wait or :urgent.
+    # The early report that the circuit has asked for: `nil`, `:urgent`, or `:can_wait` if the node
+    # may delay it for a moment.
     :due,
     # Outcomes from before this time count in the totals only.
     :outdated,
-    # Until this time, a high rate causes no further report.
+    # The client reports at once when its calls reach the policy's failure rate. It does not do so
+    # again before this time.
     :rate_reported_until,
-    # The `Brama.Outcome.Reason` of the last failure while it has no text. Meanwhile, the status has
-    # the text of an earlier failure.
+    # The text of an error is made later, outside this process. Until then, this is the
+    # `Brama.Outcome.Reason` of the last failure, and the status has the text of an earlier one.
     :unprepared,
-    # The failures that the fast path `Brama.Admission.Recorder.Repeats` has counted, as one
-    # outcome.
+    # A burst of equal failures that a fast path has counted. It is one outcome with a count.
     :repeats,
+    # The running calls of an adaptive circuit, and its limit.
     :load,
+    # The outcomes that wait for a report.
     outcomes: %Outcomes{},
     own: %OwnBreaker{},
+    # A recovery of the dependency that this VM has seen offline, and must still report.
     offline: %OfflineCalls{},
     # The calls of this VM in the current generation, for a policy with a rate.
     window: %{},
-    # Consecutive failures by rule: how many, since when, and how many of them were not sampled.
+    # The failures in a row, for each rule of the policy that counts them: `{how many, since when,
+    # how many of them were not sampled}`.
     runs: %{},
     # The share of successes that are sampled, and how many pass before the next sampled one.
     sampling: {1, 0},
@@ -81,7 +94,8 @@ defmodule Brama.Admission.Recorder do
     next_success: false,
     # The next report counts as a regular one, although it comes before its time.
     regular: false,
-    # Outcomes are numbered, so that a flush knows when it is done.
+    # Outcomes are numbered. These are the numbers of the last one, and of the last one that the
+    # cluster has answered. By them, a hold and a flush know when they are done.
     recorded: 0,
     answered: 0
   ]
@@ -164,7 +178,8 @@ defmodule Brama.Admission.Recorder do
     timed? = circuit.breaker && circuit.breaker.rules[:rate]
     every = report["every_calls"]
 
-    # A number is smaller than `nil`.
+    # The smallest count of successes that can make a report due or open the breaker. An entry is
+    # `nil` if it does not apply, and Elixir orders `nil` after all numbers.
     Enum.min([
       if(reports.next_success || timed?, do: 1),
       with(0 <- missing_calls(circuit), do: nil),
@@ -180,7 +195,9 @@ defmodule Brama.Admission.Recorder do
       reports.answered < reports.recorded
   end
 
-  @doc "Whether this failure can open the breaker or begin a hold. In doubt, it can."
+  @doc """
+  Whether this failure can open the offline breaker or begin a hold. In doubt, the result is true.
+  """
   @spec can_stop_calls?(State.t(), Outcome.t()) :: boolean()
   def can_stop_calls?(%{view: view, breaker: breaker} = circuit, outcome) do
     %{rule: rule} = outcome = State.classify(circuit, outcome)
@@ -267,8 +284,8 @@ defmodule Brama.Admission.Recorder do
   defp count_offline(circuit, _outcome), do: circuit
 
   @doc """
-  The cluster decides again. If it must learn of the calls that the circuit has seen offline, this
-  asks for a report, and lets a waiting flush wait for that too.
+  The cluster decides again. If this VM has seen calls offline of which the cluster must learn, this
+  function asks for a report. A flush that is waiting then also waits for that report.
   """
   @spec online(State.t()) :: State.t()
   def online(%{reports: reports} = circuit) do
@@ -287,8 +304,9 @@ defmodule Brama.Admission.Recorder do
   def forget_offline(circuit), do: put_in(circuit.reports.offline, %OfflineCalls{})
 
   @doc """
-  Tells subscribers of an outcome. An outcome that changes the state gets only the event of that
-  change. So the event of one that begins a hold waits until the cluster's answer shows which it is.
+  Tells subscribers of an outcome. If an outcome changes the state, they get only the event of that
+  change, and no event for the outcome itself. An outcome that begins a hold may change the state.
+  So its event waits until the cluster has answered.
   """
   @spec announce(State.t(), atom(), Outcome.t(), State.t()) :: {[Telemetry.event()], State.t()}
   def announce(circuit, :ignored, _outcome, _before), do: {[], circuit}
@@ -327,7 +345,8 @@ defmodule Brama.Admission.Recorder do
       circuit.local == :standalone ->
         circuit
 
-      # The node answers the failed probe of a suspended client with the next pause.
+      # The cluster has suspended this client. Its probe is reported at once, because after a failed
+      # one the node says how long the client must wait for the next.
       local_probe? and circuit.local == :suspended ->
         circuit |> store(outcome) |> request(:urgent)
 
@@ -344,7 +363,8 @@ defmodule Brama.Admission.Recorder do
        when generation == breaker.generation or (generation == nil and breaker.state == :closed),
        do: State.put_breaker(circuit, record_locally(circuit, outcome))
 
-  # Calls that could not wait for the first view count for the breaker that may follow.
+  # The circuit has no view yet, and this call could not wait for one. Count it, so that an offline
+  # breaker that takes over later begins with these failures.
   defp feed_breaker(%{breaker: nil, view: %{admit: :missing}} = circuit, %{kind: kind}, nil)
        when kind in [:successes, :failures],
        do: update_in(circuit.status.failure_count, &if(kind == :failures, do: &1 + 1, else: 0))
@@ -486,8 +506,8 @@ defmodule Brama.Admission.Recorder do
     if share == old, do: circuit, else: put_in(circuit.reports.sampling, {share, gap(share)})
   end
 
-  # Successes arrive as counts. So this draws the gaps between sampled calls, and not a number for
-  # each call.
+  # Successes arrive as counts, so no random number is drawn for each of them. Instead, `gap` is a
+  # random number of successes that pass before the next sampled one.
   defp samples(calls, gap, _share, sampled) when calls <= gap, do: {sampled, gap - calls}
 
   defp samples(calls, gap, share, sampled),
@@ -520,7 +540,9 @@ defmodule Brama.Admission.Recorder do
 
     circuit = update_in(circuit.status.failure_count, &(&1 + 1))
     limit = View.hold_after(view, outcome.rule)
-    # The cluster's count can be ahead of ours, for example after `Brama.close_circuit!/2`.
+    # `exact?` says that all failures are reported and none is left out by sampling. The cluster's
+    # count of failures in a row is then valid here too. It can be higher than that of this VM, for
+    # example after `Brama.close_circuit!/2`.
     known = if exact? and view.classes == %{}, do: circuit.status.failure_count, else: 0
 
     cond do
@@ -642,7 +664,10 @@ defmodule Brama.Admission.Recorder do
     {part, %{circuit | reports: reports}}
   end
 
-  @doc "The outcomes up to `mark` are answered. `count` is the cluster's failure count after them."
+  @doc """
+  The cluster has answered the outcomes up to the number `mark`. `count` is its count of failures in
+  a row after them.
+  """
   @spec answered(State.t(), non_neg_integer(), non_neg_integer() | nil) :: State.t()
   def answered(%{reports: %{hold: hold} = reports} = circuit, mark, count) do
     count = (mark == reports.recorded && count) || circuit.status.failure_count

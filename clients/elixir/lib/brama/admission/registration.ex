@@ -6,9 +6,10 @@ defmodule Brama.Admission.Registration do
   # The cluster counts the calls of a circuit only after a client has *registered* it, with the
   # policy that the program declares. Until then the circuit is *missing*.
   #
-  # An existing circuit keeps its policy, unless the declared policy *follows the deployment*. Then
-  # the policy of the newest process wins. For example, a rollout changes `max_attempts` from 5 to
-  # 10. The first new process sets 10, and a process that started earlier cannot set 5 again.
+  # An existing circuit normally keeps its policy. A program can choose that its declared policy
+  # *follows the deployment* instead. The cluster then uses the policy of the service's process that
+  # has started last. For example, a rollout changes `max_attempts` from 5 to 10. The first new
+  # process sets 10, and a process that started earlier cannot set 5 again.
   #
   # If a declared policy does not apply, the node's answer has a *note* that says why. The client
   # logs each kind of note once for a circuit.
@@ -19,9 +20,12 @@ defmodule Brama.Admission.Registration do
   alias Brama.Admission.State
   alias Brama.Base.Name
 
-  # `answered` says that the cluster has answered a registration since the circuit was missing.
-  # `found` is the policy that the circuit had when this VM first saw it. `noted` has the kinds of
-  # the notes in the log. `metadata` has the labels that a registration sends.
+  # The fields:
+  #   - `answered`: the cluster has answered a registration. It is false again after the circuit was
+  #     missing.
+  #   - `found`: the policy that the circuit had in the cluster when this VM first saw it.
+  #   - `noted`: the kinds of notes that are logged already.
+  #   - `metadata`: the labels that a registration sends.
   defstruct [:found, :metadata, answered: false, noted: []]
 
   @type t :: %__MODULE__{
@@ -31,8 +35,9 @@ defmodule Brama.Admission.Registration do
           noted: [String.t()]
         }
 
-  # A node before 0.8.0 ignores these options and sends no note, so the client makes that note
-  # itself.
+  # These options need feature level 8. A feature level is the version of the rules and of the
+  # storage format that all nodes of a cluster have agreed to use. A node before 0.8.0 ignores the
+  # options and sends no notes, so the client writes the notes itself.
   @new_options [:follow_deployment, :adaptive]
 
   @doc """
@@ -63,8 +68,9 @@ defmodule Brama.Admission.Registration do
   def with_age(wanted), do: wanted
 
   @doc """
-  Takes the answer to `register`, after the circuit's state in it is applied, and logs its notes.
-  `notes` is `nil` from a node before 0.8.0.
+  Handles the node's answer to the registration `register`, and logs its notes. The circuit must
+  already have its *view* from that answer: the node's message about its state. `notes` is `nil`
+  from a node before 0.8.0.
   """
   @spec answer(State.t(), map(), [map()] | nil) :: State.t()
   def answer(circuit, register, notes) do
@@ -73,8 +79,8 @@ defmodule Brama.Admission.Registration do
     Enum.reduce(notes || notes_of_old_node(circuit, register), circuit, &log_once/2)
   end
 
-  # Only the first registration asks to follow the deployment. The node can answer the later ones
-  # with the note `kept`, which then means nothing.
+  # The note `kept` says that an existing circuit keeps its policy. Only the first registration asks
+  # to follow the deployment, so the later ones can get this note. It is then misleading.
   defp log_once(%{"kind" => "kept"}, %{follows: true} = circuit), do: circuit
 
   defp log_once(%{"kind" => kind, "text" => text}, %{registration: %{noted: noted}} = circuit) do

@@ -5,25 +5,33 @@ defmodule Brama.Admission.Running do
   # Some calls need watching while they run. A probe must end even if its process is killed, or no
   # other call could test the dependency. A call that hangs must count as slow before it ends: if
   # the policy's time for slow calls is 2 s, a timer counts it after 2 s. So the circuit monitors
-  # probes, calls that can become slow, and calls whose end the program reports by hand.
+  # probes, calls that can become slow, and calls from `Brama.acquire/2`, whose end the program
+  # reports itself.
   #
   # A timeout is not the dependency's fault if this VM has used up the time. *Lost time* is the
-  # call's wait for admission, plus the *stalls* in which the VM did not run. For example, a call
-  # that times out after 2 s counts as a failure after a stall of 300 ms, and is ignored after one
-  # of 1.2 s.
+  # call's wait for admission, plus the *stalls* in which the VM did not run. A timeout is ignored
+  # if the wait exceeds a tenth of the call's whole time, or the lost time exceeds half of it. For
+  # example, a call times out after 2 s, of which half is 1 s. So it counts as a failure after a
+  # stall of 300 ms, and is ignored after a stall of 1.2 s.
   #
   # Terms:
-  #   - circuit: the state of the process that each circuit has in this VM, a
-  #     `Brama.Admission.State`.
-  #   - Permit: the struct that each admitted call has. Only that of a probe can also have a permit
-  #     of the cluster, in `id`.
+  #   - circuit: each circuit has one process in this VM. The argument `circuit` is the state of
+  #     that process, a `Brama.Admission.State`.
+  #   - `Brama.Permit`: the struct that records the admission of any call. It is the `permit` in
+  #     this code. Despite its name, it has a permission from the cluster only for a probe, in its
+  #     field `id`.
   #   - probe: a real call that tests whether the dependency is back, while the circuit is
   #     half-open.
-  #   - permit: the cluster's permission for one probe.
+  #   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
   #   - overdue sibling: a call that began together with a probe, and has waited too long for that
   #     probe's end.
-  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. It changes
-  #     with each change of the circuit's state, and tells current calls from late ones.
+  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. A
+  #     generation is a number that changes with the state, in the cluster or in this VM's breaker.
+  #     Each call remembers the epoch of its admission, so that its outcome cannot change a later
+  #     state.
+  #   - gate: the row in ETS from which callers read a circuit's decision, without a message to the
+  #     circuit's process.
+  #   - slow call: a call that runs for longer than the policy's `slow_call_duration`.
 
   alias Brama.{Outcome, Permit}
   alias Brama.Admission.{Decide, Gate, Load, Probes, Recorder, SlotOwner, State}
@@ -31,11 +39,13 @@ defmodule Brama.Admission.Running do
   alias Brama.Base.{Clock, Telemetry}
   alias Brama.Outcome.{Classifier, Failure}
 
-  # `calls` has the monitored calls by their monitors, and `probes` the monitors of the probes. A
-  # probe has in `passed` the monitors of the overdue siblings that were admitted beside it.
+  # `calls` has the monitored calls by their monitors, and `probes` the monitors of the probes.
+  # Overdue siblings can be admitted while their probe still runs. The probe's entry has their
+  # monitors in `passed`.
   #
-  # `nests_in` is the epoch in which a probe has ended with a rejection by its own circuit. That
-  # shows that the client cannot recognize the calls inside its probes.
+  # A call inside a probe must be admitted, or the probe would always fail. `nests_in` is the epoch
+  # in which a probe has failed because its own circuit rejected such a call. For the rest of that
+  # epoch, all calls are admitted while a probe runs.
   defstruct [:nests_in, calls: %{}, probes: []]
 
   @type t :: %__MODULE__{}
@@ -51,7 +61,8 @@ defmodule Brama.Admission.Running do
   end
 
   @doc """
-  `Brama.available?/2` was admitted as a probe. The guarded call that follows takes it over.
+  Hands a probe over to the call that makes it. A program can ask `Brama.available?/2` first, which
+  is then admitted as the probe. The guarded call that follows takes its place.
   """
   @spec adopt(State.t(), reference(), Decide.caller()) :: State.t()
   def adopt(%{running: %{calls: calls}} = circuit, monitor, request)
@@ -91,7 +102,10 @@ defmodule Brama.Admission.Running do
   defp count_slow(circuit, permit),
     do: Recorder.record(circuit, %Outcome{kind: :slow, permit_id: permit.id}, permit.epoch)
 
-  @doc "Records the end of a call, and returns its telemetry. A cancelled call has an `ending`."
+  @doc """
+  Records the end of a call, and returns its events for telemetry. For a cancelled call, `ending` is
+  `:cancelled`, or `:dropped` if the call had run past its `drop_limit`.
+  """
   @spec release(State.t(), Permit.t(), Outcome.t(), Cancellations.ending() | nil) ::
           {[Telemetry.event()], State.t()}
   def release(circuit, permit, outcome, ending \\ nil)
@@ -138,6 +152,9 @@ defmodule Brama.Admission.Running do
       (outcome.class == "timeout" and Permit.delayed?(permit)) or
         (outcome.pool_timeout and Gate.succeeded_since?(circuit.gate, permit.started))
 
+    # `paused?` says that the VM has stood still for 3 s or more during the call, so its outcome is
+    # out of date. A probe is then ignored. Any other call gets generation 0, with which it cannot
+    # change the circuit's state.
     ignored? = excused? or (paused? and permit.expires != nil)
     outcome = if ignored?, do: %{outcome | kind: :ignored}, else: outcome
     epoch = if paused? and not ignored?, do: {nil, 0, :none}, else: permit.epoch
@@ -161,13 +178,16 @@ defmodule Brama.Admission.Running do
       %{permit: permit, request: %{via: :acquire}} ->
         abandon(circuit, permit, :cancelled)
 
-      # `available?` does not say that a call has begun.
+      # The process has only asked `Brama.available?/2`, and may never have begun a call.
       %{permit: permit} ->
         end_for_caller(circuit, permit, Classifier.of_verdict(:ignore), :cancelled)
     end
   end
 
-  @doc "Ends a call whose process has exited, for a cause of `Brama.Outcome.Failure.of_exit/3`."
+  @doc """
+  Ends a call whose process has exited. `cause` is `:cancelled`, `:timeout` or `{:crashed, reason}`.
+  A cancellation after the call's `drop_limit` counts as a timeout.
+  """
   @spec abandon(State.t(), Permit.t(), term()) :: State.t()
   def abandon(circuit, permit, cause) do
     limit = permit.options[:drop_limit]

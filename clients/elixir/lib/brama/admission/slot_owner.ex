@@ -9,9 +9,10 @@ defmodule Brama.Admission.SlotOwner do
   # is rejected. So an inner call shares the slot of its outer call.
   #
   # An outer call can last for hours, as a batch job does, and its inner calls must not escape the
-  # circuit for so long. So the sharing ends after 3 failed inner calls, or after one while the
-  # circuit has stopped the fleet. It also ends with the *generation*, a number that the cluster
-  # raises when the circuit changes its state or stops the fleet.
+  # limit for so long. So the sharing ends after 3 failed inner calls. While the circuit has
+  # *stopped* the fleet (it rejects nearly all calls, because the dependency is down), one failed
+  # inner call ends it. The sharing also ends when the circuit's *generation* changes. That is a
+  # number which the cluster raises at each change of the state, and at each stop.
   #
   # The ETS table has a row for each failed inner call, so that successes write nothing. The rows of
   # a slot owner that has ended are removed with the next failure in its process, or with that
@@ -33,8 +34,10 @@ defmodule Brama.Admission.SlotOwner do
     do: :ets.new(__MODULE__, [:named_table, :public, :duplicate_bag, read_concurrency: true])
 
   @doc """
-  The innermost running call that still shares its slot, or `nil`. The gate has the circuit's
-  published state. The pids are the caller, and the processes for which it is a task.
+  The innermost running call that still shares its slot, or `nil`. The *gate* is the state that the
+  circuit publishes in ETS. The pids are the calling process, the process that has started it as a
+  `Task`, and so on. A call's *permit* is the struct that records its admission, and the `epoch` in
+  it has its generation.
   """
   @spec find(Gate.t(), [pid()]) :: t() | nil
   def find(_gate, []), do: nil
@@ -57,7 +60,9 @@ defmodule Brama.Admission.SlotOwner do
   def count_failure({pid, _, _} = slot_owner) do
     if failures(slot_owner) < @max_failures, do: :ets.insert(__MODULE__, slot_owner)
 
-    # In this order, no row outlasts a process that exits meanwhile, and none of a new call is lost.
+    # Remove the rows of this process's calls that have ended. The running calls are read after the
+    # insert, so the new row is removed if the process has exited meanwhile. They are also read
+    # after the rows, so the row of a call that begins meanwhile is not removed.
     rows = :ets.lookup(__MODULE__, pid)
     running = for {circuit, permit} <- Callers.calls_of(pid), do: {pid, circuit, permit.started}
     for row <- rows, row not in running, do: :ets.delete_object(__MODULE__, row)

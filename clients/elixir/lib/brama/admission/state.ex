@@ -8,37 +8,43 @@ defmodule Brama.Admission.State do
   # the VM then loses the cluster, the offline breaker takes over. It begins open for the rest of
   # those 60 s, and then probes by itself. When the cluster is back, the breaker is dropped.
   #
-  # `decision/1` says what applies now. The functions after it handle the passing of time, the
-  # messages of the cluster, and the offline breaker.
+  # `decision/1` says how calls are decided now. The functions after it handle the passing of time,
+  # the messages of the cluster, and the offline breaker.
   #
   # Terms:
   #   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
   #     and when to report them.
   #   - missing: the cluster does not have the circuit, or no view of it has arrived yet.
-  #   - stream: a connection on which a node sends each new view at once.
-  #   - revision: the position in the cluster's log. Of two views, the one with the higher revision
-  #     is newer.
-  #   - tag: identifies a view. The client sends it back, so that the node can leave out a view that
-  #     has not changed.
-  #   - generation: a number that the cluster raises when a circuit changes its state or stops the
-  #     fleet. A call belongs to the generation that has admitted it.
+  #   - stream: a connection on which a node sends each change of a circuit at once.
+  #   - revision: a number that rises with each change in the cluster. Of two views, the one with
+  #     the higher revision is newer.
+  #   - tag: a fingerprint of a view. The client sends it with its requests, and the node sends no
+  #     view if the fingerprint is still the same.
+  #   - generation: a number that the cluster raises when a circuit changes its state, and when an
+  #     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in
+  #     which it was admitted.
   #   - gate: the row in ETS from which callers read a circuit's decision, without a message to the
   #     circuit's process.
   #   - probe: a real call that tests whether the dependency is back, while the circuit is
   #     half-open.
-  #   - permit: the cluster's permission for one probe.
-  #   - hold: calls wait for the cluster's answer, because this VM has just reported failures that
-  #     can open the circuit.
-  #   - offline breaker: the breaker in this VM that decides while the cluster cannot, or during a
-  #     suspension.
+  #   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
+  #   - hold: a short wait of all new calls. It begins when the failures of this VM are enough to
+  #     open the circuit, and ends when the cluster has answered their report.
+  #   - offline breaker: an ordinary breaker in this VM. It decides while the cluster cannot, and
+  #     while the cluster has suspended this client because only its calls fail.
   #   - suspension: the cluster tells this client to reject its own calls, because they fail while
   #     those of other clients succeed.
   #   - mode: an operator's order to reject all calls of a circuit, or to admit all.
-  #   - heard mode: an operator's order to reject or admit all calls, as told by a node without a
-  #     quorum.
+  #   - heard mode: a mode that the client has learned from a node that is cut off from the
+  #     majority. It applies only if no other node can decide.
   #   - pause: the VM has stood still for 3 s or more. The client then distrusts its views and its
   #     running calls.
   #   - standalone: the client is set to work without any cluster, as in tests.
+  #   - quorum: a node has a quorum while it is in touch with a majority of the nodes. Only then are
+  #     its answers sure to be current.
+  #   - ramp: after a circuit has closed, the share of admitted calls rises gradually to all.
+  #   - shedding: an adaptive circuit rejects a part of the calls, because its dependency is
+  #     overloaded or down.
 
   alias Brama.{Log, Outcome, Policy, Status}
   alias Brama.Admission.{Backup, Decide, Events, Gate, HeardMode, Load, OfflineBreaker}
@@ -51,22 +57,26 @@ defmodule Brama.Admission.State do
     :name,
     :gate,
     :status,
-    # What this VM registers the circuit with.
+    # The policy that the program has declared, and the default options of its calls.
     :policy,
     :options,
-    # The module that implements `Brama.Admission.Link`.
+    # The module through which the circuit reaches the network: a `Brama.Admission.Link`.
     :link,
     :cluster_id,
     # The tag of the view, if a stream has sent it.
     :stream_tag,
+    # The offline breaker, or `nil` while the view decides.
     :breaker,
-    # Why the offline breaker decides: the client is `:standalone`, `:offline` or `:suspended`, the
-    # circuit is `:missing`, a `:hold` has got no answer in time, or the requests for permits are
-    # `:unanswered`. It is `nil` while the view decides.
+    # Why the offline breaker decides, or `nil` while the view does:
+    #   - `:standalone`, `:offline` or `:suspended`: that is the state of the client.
+    #   - `:missing`: the circuit has no view, and calls have stopped waiting for one.
+    #   - `:hold`: the cluster has not answered a hold in time.
+    #   - `:unanswered`: the requests for permits get no answer.
     :local,
     # The revision of the last suspension.
     :suspension,
-    # Until when calls wait for a registration, and when a refused one is tried again.
+    # A registration creates the circuit in the cluster. Calls wait for its answer until the first
+    # time. If the cluster has refused it, the next attempt waits until the second time.
     :registering_until,
     :refused_until,
     # The `Brama.Error` of an invalid registration.
@@ -74,28 +84,34 @@ defmodule Brama.Admission.State do
     # The last pause of the VM, and until when calls wait for a view from after it.
     :pause,
     :stale_until,
-    # The type of the event for which a command waits.
+    # A command such as `Brama.open_circuit!/2` waits until subscribers have got its event. This is
+    # the type of that event.
     :expected,
     # The time of the last outcome or command. The cleanup of idle circuits goes by it.
     :active_at,
-    # The state of `Brama.Admission.Recorder`, and that of `Brama.Admission.Decide`.
+    # The outcomes that wait for a report, and the hold: a `Brama.Admission.Recorder`.
     :reports,
+    # The waiting callers, the permits and the heard mode: a `Brama.Admission.Decide`.
     :admission,
+    # The running calls that this process monitors.
     running: %Running{},
     registration: %Registration{},
-    # Whether the declared policy follows the deployment: it replaces that of older processes.
+    # The program has set `follow_deployment`: its policy replaces that of older processes.
     follows: false,
     view: %View{},
     # The last reasons of failures in this VM, as `{text, term, what rejected callers get}`. The
-    # cluster knows only the text. When that comes back in an event, the program gets its own term.
+    # term is the program's own value, such as `{:error, :closed}`. The cluster gets only its text.
+    # When that text comes back in an event or a status, this list gives the program its term again.
     reasons: [],
     # The revision of the last view in which the circuit existed.
     seen: 0,
     offline: false,
     # Whether a stream sends the views of this circuit.
     watched: false,
+    # Somebody has removed the circuit on purpose, so a call must not register it again.
     unregistered: false,
-    # `Brama.register/2` was called, not only a guarded function.
+    # The program has called `Brama.register/2`. It is false if only the first call of a guarded
+    # function has created the circuit.
     declared: false,
     # Requests to the circuit's process that wait for a condition, such as the end of a flush.
     parked: []
@@ -106,6 +122,7 @@ defmodule Brama.Admission.State do
   @typedoc "What has brought a view: the answer to a report, a stream, or a poll."
   @type source :: :sync | :watch | :poll
 
+  # The milliseconds after a refused registration until the next attempt.
   @refusal_pause 10_000
 
   # The codes INVALID_ARGUMENT and FAILED_PRECONDITION of gRPC.
@@ -164,7 +181,7 @@ defmodule Brama.Admission.State do
     if Settings.get().standalone, do: circuit, else: register(circuit)
   end
 
-  @doc "Lets the policy follow the deployment, if the circuit has begun without that choice."
+  @doc "Turns `follow_deployment` on for a circuit that has begun without it."
   @spec follow(t(), Backup.t()) :: t()
   def follow(%{follows: false} = circuit, %{follows: true} = backup) do
     circuit =
@@ -201,7 +218,8 @@ defmodule Brama.Admission.State do
     %{name: Name.to_wire(circuit.name), seen: circuit.seen, tag: tag, register: register}
   end
 
-  # A heard mode and the calls seen offline need a view, even one that has not changed.
+  # Whether the node must send a view even if it has not changed. Only a view ends a heard mode. And
+  # only a view shows whether the cluster must learn of the calls that this VM has made offline.
   defp needs_view?(circuit),
     do:
       circuit.admission.heard.revision != nil or not OfflineCalls.empty?(circuit.reports.offline)
@@ -223,11 +241,13 @@ defmodule Brama.Admission.State do
     - `:hold`, `:stale` and `:missing`: calls wait for the answer to a report, for a fresh view, or
       for the first view.
 
-  The numbers below are the steps of "Decide" in docs/internals/protocol.md.
-  `Brama.Admission.Decide` takes the step for each caller.
+  A client makes nine checks in a fixed order, and the first that applies decides. The comments
+  below have their numbers. Check 1 admits a call inside a probe, so it depends on the caller and is
+  not made here.
   """
   @spec decision(t()) :: :all | :none | :ask | :share | :hold | :stale | :missing | :local_probe
-  # 2. View: a heard mode replaces it.
+  # 2. View. Calls wait while a node without a quorum may still tell a mode. A heard mode then
+  # decides in place of the view.
   def decision(%{admission: %{heard: %{awaited_until: until}}}) when until != nil, do: :stale
   def decision(%{admission: %{heard: %{obeyed: true, mode: %{admit: admit}}}}), do: admit
 
@@ -239,14 +259,15 @@ defmodule Brama.Admission.State do
       circuit.reports.hold -> :hold
       # 9. Admit, if nodes without a quorum have said that the mode of the view has ended.
       view.mode != nil and circuit.admission.heard.obeyed -> :all
-      # 7. Shedding and limit, or 8. Ramp.
+      # 7. An adaptive circuit rejects a part of the calls (shedding and limit), or 8. the calls
+      # return gradually after a closing (ramp).
       view.admit == :all and (view.limit != nil or View.admitted_share(view) < 1) -> :share
       # 2. View (`:missing`), 5. Open, 6. Half-open, or 9. Admit.
       true -> view.admit
     end
   end
 
-  # 3. Offline breaker. Without a breaker, the clause above has the other steps.
+  # 3. Offline breaker. This clause applies whenever the circuit has one.
   def decision(circuit) do
     setting = offline_setting(circuit)
 
@@ -259,7 +280,10 @@ defmodule Brama.Admission.State do
     end
   end
 
-  @doc "The setting `on_unreachable`, if it applies to the breaker. A suspension ignores it."
+  @doc """
+  The setting `on_unreachable`, if the cluster cannot decide. The result is `nil` for a client that
+  is only suspended, whose breaker decides whatever the setting is.
+  """
   @spec offline_setting(t()) :: :local | :allow | :reject | nil
   def offline_setting(circuit) do
     if circuit.offline or circuit.local in [:missing, :hold, :unanswered],
@@ -312,8 +336,8 @@ defmodule Brama.Admission.State do
   def status(circuit), do: own_reason(status_with_text(circuit), circuit)
 
   @doc """
-  The status for the gate. Each call copies the gate, so the status has the term of an error, which
-  can be large, only while all calls are rejected.
+  The status for the gate. The reason in a status can be a large error term, and each call copies
+  the gate. So the status has that term only while all calls are rejected, and otherwise its text.
   """
   @spec public_status(t(), atom()) :: Status.t()
   def public_status(circuit, admit) do
@@ -357,7 +381,8 @@ defmodule Brama.Admission.State do
 
   @doc """
   Sets the reason of the last failure. `term` is the program's value, and `text` what the cluster
-  gets. A `Brama.Outcome.Reason` stands for a text that is made later: see `prepared/3`.
+  gets. A `Brama.Outcome.Reason` in place of the text means that the text is made later, and arrives
+  through `prepared/3`. With `hidden?`, rejected callers get only the text and never the term.
   """
   @spec put_reason(t(), term(), Reason.t() | String.t() | nil, boolean()) :: t()
   def put_reason(circuit, term, text, hidden? \\ false)
@@ -370,7 +395,7 @@ defmodule Brama.Admission.State do
     remember(put_in(circuit.status.reason, text), {text, term}, hidden?)
   end
 
-  @doc "The reporter has made the text of a reason."
+  @doc "Takes the text of a reason, which the process that sends the reports has now made."
   @spec prepared(t(), Reason.t(), String.t()) :: t()
   def prepared(%{reports: %{unprepared: %{id: id}}} = circuit, %{id: id} = reason, text),
     do: put_reason(circuit, reason.term, text, reason.hidden)
@@ -384,12 +409,13 @@ defmodule Brama.Admission.State do
     %{circuit | reasons: new ++ Enum.take(circuit.reasons, 3)}
   end
 
-  # Programs match on the term of a rejection, and show it to users. So it must have no secrets.
+  # What rejected callers get as the reason. Programs match on it, so it is the term where possible.
+  # But they also show it to users, so a term that can have secrets is replaced by its cleaned text.
   defp shown(text, term, hidden?) when hidden? or term == text, do: text
   defp shown(_text, term, _hidden?) when is_binary(term), do: Text.redacted(term)
   defp shown(text, term, _hidden?), do: if(Text.harmless?(term, text), do: term, else: text)
 
-  @doc "Applies the circuit's rules for classes to an outcome."
+  @doc "Applies the policy's rules for classes (kinds of failures, such as `503`) to an outcome."
   @spec classify(t(), Outcome.t()) :: Outcome.t()
   def classify(circuit, outcome), do: Classifier.apply_rules(outcome, classes(circuit))
 
@@ -547,13 +573,15 @@ defmodule Brama.Admission.State do
     circuit =
       update_in(circuit.admission.heard, &HeardMode.replace(&1, circuit.cluster_id, circuit.view))
 
-    # A view does not show that requests for permits get answers again.
+    # If the circuit is offline only because its requests for permits get no answer, it stays so. A
+    # view does not show that those requests work again.
     if circuit.local == :unanswered and not circuit.offline,
       do: circuit,
       else: Recorder.online(circuit)
   end
 
-  # The VM that has restored a missing circuit can be older than this one.
+  # A missing circuit exists again. A VM with an older policy may have created it, so this VM sends
+  # its policy again.
   defp follow_again(%{follows: true, registration: %{answered: false}, view: view} = circuit)
        when view.admit != :missing,
        do: Recorder.request(circuit, :urgent)
@@ -591,7 +619,7 @@ defmodule Brama.Admission.State do
     changed? = view.generation != circuit.view.generation or view.mode != nil
     status = Status.merge(circuit.status, wire["status"])
     status = %{status | reason: view.reason || status.reason}
-    # The view can lack outcomes that this VM has counted already.
+    # Keep this VM's count of failures, because the view can be older than the last outcomes.
     own = if not changed?, do: Map.take(circuit.status, [:failure_count]), else: %{}
     found = if circuit.seen == 0, do: Policy.from_wire(wire["status"]["policy"])
     circuit = update_in(circuit.registration.found, &(found || &1))
@@ -617,7 +645,8 @@ defmodule Brama.Admission.State do
     suspend(circuit, wire["suspension"])
   end
 
-  # Without the stream of events, the views are the only source of transitions.
+  # A client with streams gets the events of state changes from the cluster. One without streams
+  # must make them itself, by comparing views.
   defp announce_change(%{status: %{state: previous}} = circuit, %{state: state} = status) do
     if circuit.seen > 0 and state != previous,
       do:
@@ -652,7 +681,9 @@ defmodule Brama.Admission.State do
 
   # The offline breaker
 
-  @doc "Drops the breaker. Offline, a new one begins in the state of the view."
+  @doc """
+  Drops the offline breaker. If the client is offline, a new one begins in the state of the view.
+  """
   @spec follow_view(t()) :: t()
   def follow_view(%{offline: false} = circuit), do: %{circuit | breaker: nil, local: nil}
 
@@ -685,7 +716,8 @@ defmodule Brama.Admission.State do
   defp new_breaker(%{view: %{classes: classes}} = circuit) when classes == %{},
     do: OfflineBreaker.new(offline_rules(circuit), circuit.status.failure_count)
 
-  # The count of the status mixes the classes.
+  # The policy counts some classes of failures apart, but the status has one count for all. So the
+  # breaker takes its counts from `runs`, which has the failures in a row of each class.
   defp new_breaker(circuit) do
     runs = Map.new(circuit.reports.runs, fn {rule, {count, _, _}} -> {rule, count} end)
     {failures, runs} = Map.pop(runs, nil, 0)
@@ -711,14 +743,18 @@ defmodule Brama.Admission.State do
     put_breaker(circuit, OfflineBreaker.open(%{circuit.breaker | inherited: true}, expiry))
   end
 
-  @doc "Stores the breaker, and acts on its transition. `event` replaces the type of its event."
+  @doc """
+  Stores the breaker, and handles a change of its state. A standalone client announces that change
+  to subscribers. If `event` is given, it is the type of that event.
+  """
   @spec put_breaker(t(), OfflineBreaker.t(), atom()) :: t()
   def put_breaker(circuit, breaker, event \\ nil)
 
   def put_breaker(%{breaker: %{generation: same}} = circuit, %{generation: same} = breaker, _),
     do: %{circuit | breaker: breaker}
 
-  # A success or a deadline opens the breaker, so no caller has brought the text.
+  # Rejected callers need the text of the last failure, and it is not made yet. That happens if the
+  # breaker opens at a deadline, or at a success that completes the minimum of calls for a rate.
   def put_breaker(
         %{reports: %{unprepared: %{term: term} = reason}} = circuit,
         %{state: :open} = breaker,
@@ -761,7 +797,8 @@ defmodule Brama.Admission.State do
     %{circuit | breaker: %{circuit.breaker | rules: offline_rules(circuit)}, status: status}
   end
 
-  # A change by hand must not become a part of the policy that the deployment declares.
+  # With `follow_deployment`, `policy` is sent to the cluster as the policy of the code. A change
+  # through `Brama.configure/2` is one by hand, and must not become a part of it.
   def configure(%{follows: true} = circuit, _changes), do: circuit
   def configure(circuit, changes), do: %{circuit | policy: Map.merge(circuit.policy, changes)}
 end

@@ -36,9 +36,12 @@ defmodule Brama.Admission.Window do
   end
 
   @doc """
-  How many more calls the rule needs. With a rate of 0.5 and a minimum of 20 calls, 12 failures give
-  8: the rule is met even if all of those succeed. The result is 0 if the rule is met, and `nil` if
-  successes alone cannot meet it.
+  How many more successes would make the calls meet the rule. The rule needs a minimum of calls, so
+  even a success can complete it. For example, the rate is 0.5, the minimum is 20 calls, and all 12
+  calls so far have failed. The result is 20 - 12 = 8, because 12 failures in 20 calls still reach
+  the rate.
+
+  The result is 0 if the rule is met now, and `nil` if only further failures can meet it.
   """
   @spec missing_calls(t(), rules()) :: non_neg_integer() | nil
   def missing_calls(window, rules) do

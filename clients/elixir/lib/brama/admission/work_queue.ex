@@ -6,9 +6,11 @@ defmodule Brama.Admission.WorkQueue do
   # Each circuit is a process. If a VM has 10,000 circuits and 3 of them have had calls, the report
   # should ask only those 3. So this ETS table lists them, and idle circuits cost nothing.
   #
-  # A circuit adds itself while it has something to report. Callers count most outcomes in atomics,
-  # without a message to the circuit, so the caller that counts the first one adds the circuit. If
-  # that caller is killed in between, the periodic cleanup of idle circuits finds the outcome.
+  # A circuit adds itself while it has something to report. But callers count most outcomes in
+  # atomics, without a message to the circuit, which therefore does not know of them. So the caller
+  # that counts the first outcome adds the circuit. That caller can be killed after it has counted,
+  # and before it has added the circuit. The periodic cleanup of idle circuits then finds the
+  # outcome.
   #
   # A second table has the circuits for which the cluster limits the time between two reports.
 
@@ -29,11 +31,11 @@ defmodule Brama.Admission.WorkQueue do
     ArgumentError -> true
   end
 
-  @doc "Removes the circuits. The caller must then ask each of them."
+  @doc "Empties the list, and returns its circuits. The report must then ask each of them."
   @spec take() :: [pid()]
   def take, do: for({pid} <- :ets.tab2list(__MODULE__), :ets.delete(__MODULE__, pid), do: pid)
 
-  @doc "Sets the limit that a circuit has for the interval of regular reports, or `nil`."
+  @doc "Sets the longest time between two regular reports of a circuit, or `nil` for no limit."
   @spec put_interval(Brama.Base.Name.t(), pos_integer() | nil) :: true
   def put_interval(name, nil), do: :ets.delete(@intervals, name)
   def put_interval(name, ms), do: :ets.insert(@intervals, {name, ms})

@@ -7,11 +7,16 @@ defmodule Brama.Admission.Advice.Backlog do
   # rejected again. So each rejection takes the next place in an imaginary queue, the *backlog*, and
   # is told to return when its turn comes.
   #
-  # The node states the numbers. For example, with a time to retry of 3 s and a spacing of 100 ms,
-  # the first of a burst of jobs is told about 3 s, the second 3.1 s, and the 51st 8 s. The 3 s are
-  # multiplied by a random 0.5 to 1.5. A backlog that exceeds the node's maximum begins again at 0.
+  # A node of the cluster sends three durations: a basic time to retry, the *spacing* between two
+  # places, and the maximum length of the backlog. A call is told the basic time, plus one spacing
+  # for each place ahead of it. For example, the basic time is 3 s, the spacing is 100 ms, and many
+  # jobs are rejected at once. The first is told 3 s, the second 3.1 s, and the 51st 3 + 50 × 0.1 =
+  # 8 s.
   #
-  # The result is only advice, and delays no admission.
+  # The basic time is also multiplied by a random 0.5 to 1.5. The backlog shrinks as time passes. If
+  # it grows beyond its maximum length, it begins again as an empty one.
+  #
+  # The result is only a hint: a call that comes earlier can still be admitted.
   #
   # See "Shedding" in docs/internals/protocol.md.
 
@@ -26,8 +31,8 @@ defmodule Brama.Admission.Advice.Backlog do
   def new, do: Clock.now()
 
   @doc """
-  The milliseconds after which one more shed call should retry, and the longer backlog. The map is
-  the `shedding` of a `Brama.Admission.View`, which has the node's numbers.
+  The milliseconds after which one more shed call should retry, and the longer backlog. The map
+  `shedding` has the node's `spacing` and `max_backlog`. `retry_after` is the basic time.
   """
   @spec spread(t(), map(), non_neg_integer()) :: {non_neg_integer(), t()}
   def spread(backlog, %{spacing: nil}, retry_after), do: {retry_after, backlog}
