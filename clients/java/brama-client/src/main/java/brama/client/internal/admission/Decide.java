@@ -19,47 +19,56 @@ import java.util.concurrent.ThreadLocalRandom;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Decides whether one call is admitted, is rejected, or waits. Needs the gate's lock.
+ * Decides whether one call is admitted, is rejected, or waits. Needs the lock of the circuit's
+ * gate.
  *
  * <p>Most calls are decided from memory, by the circuit's <i>view</i>: what a node of the cluster
- * last told this client to do. The view says to admit all calls, to admit none, or to ask for a
- * permit. Nine checks run in a fixed order, and the first that admits or rejects the call ends the
- * decision. The numbers in the comments below are those of "Decide" in docs/internals/protocol.md.
+ * last told this client to do. The view says to admit all calls, to admit none, or to ask the
+ * cluster before each call. {@link #decide} makes nine checks in a fixed order, and the first that
+ * admits or rejects the call ends the decision. All clients number these checks alike, as "Decide"
+ * in docs/internals/protocol.md does.
  *
- * <p>A call can have to wait for the cluster, but it must keep most of its time. For example, a
- * call with a timeout of 200 ms waits for at most 20 ms for a view or for the end of a hold, and 50
- * ms for a permit. No such wait is longer than the acquire timeout, which is 1 s by default.
+ * <p>A call can have to wait for the cluster, but it must keep most of its time. So it spends at
+ * most a tenth of its time waiting for a view or for the end of a hold, and at most a quarter
+ * waiting for a permit. With a timeout of 200 ms, that is 200 / 10 = 20 ms and 200 / 4 = 50 ms. No
+ * such wait is longer than the setting {@code acquireTimeout}, which is 1 s by default.
  *
  * <p>Terms:
  *
  * <ul>
- *   <li>gate: all that this process knows about one circuit. It admits or rejects that circuit's
- *       calls.
- *   <li>ticket: an admitted call, with what is needed to count its end.
+ *   <li>gate: the object that has all that this process knows about one circuit. It admits or
+ *       rejects that circuit's calls.
+ *   <li>ticket: the object that stands for an admitted call until the call ends.
  *   <li>probe: a real call that tests whether the dependency is back, while the circuit is
  *       half-open.
  *   <li>permit: the cluster's permission for one probe.
- *   <li>sibling: a call that begins together with a probe of its circuit, before that probe is 100
- *       ms old.
- *   <li>hold: calls wait for the cluster's answer, because this process has just reported failures
- *       that can open the circuit.
- *   <li>offline breaker: the breaker in this process that decides while the cluster cannot, or
- *       during a suspension.
- *   <li>heard mode: an operator's order to reject or admit all calls, as told by a node without a
- *       quorum.
- *   <li>shedding: an adaptive circuit rejects a part of the calls, because its dependency is
- *       overloaded or down.
+ *   <li>sibling: a call of the same circuit that begins beside a probe, before that probe is 100 ms
+ *       old. It can have to wait for the probe's end.
+ *   <li>hold: a short time in which new calls wait for the cluster's answer, because this process
+ *       has just reported enough failures to open the circuit.
+ *   <li>offline breaker: a classic breaker in this process. It decides while the client cannot
+ *       reach the cluster, and while the cluster has suspended this client because only its calls
+ *       fail.
+ *   <li>shedding: an adaptive circuit rejects a part of the calls without opening, because its
+ *       dependency is overloaded or down.
  *   <li>limit: how many calls this client may run at a time while the dependency is overloaded.
- *   <li>ramp: after a closing, the share of admitted calls rises gradually to all.
- *   <li>totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
- *       counts only there, and cannot change the state.
+ *   <li>ramp: a time after a circuit has closed, in which the part of the calls that it admits
+ *       rises gradually to all.
+ *   <li>standalone: the client is set to work without any cluster, as in tests.
  * </ul>
+ *
+ * <p>A ticket also has an <i>origin</i>, which names the state of the circuit that has admitted the
+ * call. With {@link Origin#TOTALS}, the call counts only in the statistics, and cannot change the
+ * state.
  */
 public final class Decide {
-  /** The time to retry during a hold. */
+  /** A call that is rejected during a hold is told to retry after this time. */
   private static final long RETRY_SOON = 100 * MILLI;
 
-  /** The time to retry for a client that rejects all calls while it is offline. */
+  /**
+   * A call is told to retry after this time if the client is set to reject all calls while it
+   * cannot reach the cluster.
+   */
   static final long RETRY_OFFLINE = SECOND;
 
   /** A sibling without a deadline waits so long for its probe. */
@@ -68,13 +77,13 @@ public final class Decide {
   private Decide() {}
 
   /**
-   * Applies the checks in the order of the protocol. {@link Lane} caches the result for a healthy
-   * circuit.
+   * Makes the nine checks, and returns a ticket or a rejection. Most calls of a healthy circuit
+   * skip this method, because {@link Lane} caches its result.
    *
-   * @return null if the caller waits, and then asks again
+   * @return null if the call must wait, and then ask again
    */
   public static @Nullable Admission decide(Gate gate, Caller caller, long now) {
-    // 1. Inside a probe.
+    // 1. Inside a probe. A call that the probe's own code makes passes, or the probe would fail.
     if (gate.probes.includeCaller(now)) {
       return start(gate, caller, Origin.TOTALS, now);
     }
@@ -84,7 +93,8 @@ public final class Decide {
     }
     long waitUntil = endOfWait(gate, caller, caller.deadline / 10);
 
-    // 2. View.
+    // 2. View. The call waits if the view is missing or out of date. The feed is the part of the
+    // client that fetches views.
     ViewSource feed = gate.feed;
     long viewUntil = feed == null ? 0 : awaitView(gate, feed, caller, now);
     if (now < viewUntil) {
@@ -115,7 +125,8 @@ public final class Decide {
       return decideProbe(gate, caller, now);
     }
 
-    // 7. Shedding and limit.
+    // 7. Shedding and limit. A call inside another call of this circuit can share that call's place
+    // under the limit, its slot. It then passes without a check.
     boolean sheds = view.json.has("shedding");
     if (sheds && caller.outer != null && caller.outer.sharesSlot()) {
       return start(gate, caller, gate.origin(), now);
@@ -133,6 +144,7 @@ public final class Decide {
     return start(gate, caller, gate.origin(), now);
   }
 
+  /** Draws at random whether a call is among the part that shedding or a ramp admits. */
   private static boolean isInShare(View view, long now) {
     return ThreadLocalRandom.current().nextDouble() < view.admittedShare(now);
   }
@@ -145,7 +157,13 @@ public final class Decide {
     return reject(gate, caller, view.state, rejection.text("reason", reason), retryAt, now);
   }
 
-  /** Returns until when the call waits for a view. After that, a heard mode applies. */
+  /**
+   * Returns until when the call waits for a view, or 0 if it need not wait.
+   *
+   * <p>A node that has lost the majority of its cluster sends no valid view. But it can still tell
+   * that an operator has forced the circuit open or closed. {@code gate.heard} keeps such an order,
+   * and the gate obeys it once a wait for a view has run out.
+   */
   private static long awaitView(Gate gate, ViewSource feed, Caller caller, long now) {
     long freshAt = feed.need(now);
     boolean missing = gate.view.isMissing();
@@ -155,6 +173,8 @@ public final class Decide {
       return 0;
     }
     long wait = caller.deadline / 10;
+    // A new client needs time for its own start, such as the loading of classes. That time extends
+    // the wait, up to half of the call's time in all.
     long warmUp =
         Math.min(gate.context.uplink.warmUpSince(caller.askedAt, now), caller.deadline / 2 - wait);
     long until =
@@ -171,12 +191,17 @@ public final class Decide {
     return until;
   }
 
+  /**
+   * Returns when a wait for the cluster ends. {@code limit} is the part of the call's time that the
+   * wait may use. The wait ends at once if no node can be reached.
+   */
   private static long endOfWait(Gate gate, Caller caller, long limit) {
     GateContext context = gate.context;
     long most = context.uplink.isUnreachable() ? 0 : context.settings.acquireTimeout;
     return Math.min(caller.askedAt + limit, caller.waitsSince + most);
   }
 
+  /** Tells the call to ask again at the given time, or at the gate's next change. */
   private static @Nullable Admission await(Gate gate, Caller caller, long until) {
     caller.until = until;
     caller.change = gate.nextChange();
@@ -195,7 +220,8 @@ public final class Decide {
       return ticket;
     }
     long waitUntil = endOfWait(gate, caller, caller.deadline / 4);
-    // A caller whose wait is over has asked already.
+    // Ask for a permit, unless the cluster has set a pause. A call that cannot wait asks too, so
+    // that the next call can use the permit. A call whose wait is over has asked already.
     if (now >= gate.permits.askAt && (now < waitUntil || caller.change == null)) {
       gate.context.uplink.acquire(gate);
       if (now < waitUntil) {
@@ -206,9 +232,14 @@ public final class Decide {
   }
 
   /**
-   * Decides about a call that cannot be a probe. It is rejected, unless it is a sibling whose
-   * rejection would cancel its probe. Such a call waits. After 30 s or a quarter of its time it is
-   * overdue, and a few overdue siblings pass.
+   * Decides about a call of a half-open circuit that cannot be the probe. Such a call is normally
+   * rejected.
+   *
+   * <p>Some programs cancel a whole group of calls if one of them is rejected, and so would cancel
+   * the probe. In such a program, a sibling waits for the probe's end instead. The sibling is
+   * <i>overdue</i> after 30 s, or after a quarter of its time if that is shorter. The first 8
+   * overdue siblings of a probe are admitted. The others are rejected when their whole time has
+   * passed.
    */
   private static @Nullable Admission decideWithoutPermit(
       Gate gate, Caller caller, @Nullable String reason, long pausedUntil, long now) {
@@ -239,6 +270,8 @@ public final class Decide {
   private static @Nullable Admission decideLocally(
       Gate gate, Caller caller, OfflineBreaker breaker, long now) {
     GateContext context = gate.context;
+    // If the offline breaker decides only because requests for permits get no answer, keep asking.
+    // An answer hands the decision back to the cluster.
     if (now >= Math.max(gate.unansweredAt, gate.permits.askAt) && !gate.isOffline(now)) {
       context.uplink.acquire(gate); // The call does not wait for the answer.
     }
@@ -265,6 +298,7 @@ public final class Decide {
     return ticket;
   }
 
+  /** Admits the call: makes its ticket, and counts it as running. */
   private static Ticket start(Gate gate, Caller caller, Origin origin, long now) {
     var ticket = new Ticket(gate, caller.handle, origin, now, gate.view.slow);
     gate.load.begin(ticket, caller.timeout, caller.outer);
@@ -275,7 +309,11 @@ public final class Decide {
     return ticket;
   }
 
-  /** Returns whether the offline breaker decides, or all calls are allowed or rejected. */
+  /**
+   * Returns how calls are decided without the cluster: by the offline breaker, or by allowing or
+   * rejecting all. The program chooses that. But a client that is suspended, standalone or closed
+   * always uses the breaker.
+   */
   static Unreachable offlineChoice(Gate gate) {
     GateContext context = gate.context;
     return gate.suspended || context.status.isAlone()
@@ -283,6 +321,7 @@ public final class Decide {
         : context.settings.onUnreachable;
   }
 
+  /** Returns whether the circuit would now admit every call. */
   static boolean admitsAll(Gate gate, long now) {
     OfflineBreaker breaker = gate.breaker;
     View view = gate.view;
@@ -299,8 +338,8 @@ public final class Decide {
   }
 
   /**
-   * Counts a call that an adapter has rejected by itself. The log mentions it only if the circuit
-   * rejects calls too.
+   * Counts a call that an adapter, such as that for Resilience4j, has rejected without asking this
+   * class. The log mentions the rejection only if the circuit itself rejects calls too.
    */
   public static void countOutsideRejection(Gate gate) {
     long now = Clock.read();
@@ -335,6 +374,8 @@ public final class Decide {
     gate.context.rejections.note(gate.rejections, caller.cause, caller.explanation, now);
     gate.recorder.countRejection();
     gate.readiness.onRejected(retryAt, now);
+    // `gate.own` models the breaker that this process would have without Brama. It learns of the
+    // calls that were rejected because of failures.
     if (caller.cause != RejectionKind.FORCED
         && caller.cause != RejectionKind.RAMP
         && caller.cause != RejectionKind.SHEDDING) {

@@ -28,65 +28,101 @@ import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /**
- * All that one process knows about one circuit: its view, and whether that or the offline breaker
- * decides.
+ * All that one process knows about one circuit. The gate admits or rejects that circuit's calls.
  *
- * <p>The rules of a circuit run in the cluster, but a call must not wait for a request to it. So
- * the gate decides from memory. For example, its view says to admit all calls. Five calls fail and
- * are reported, and the next view says to admit none for 60 s. If the process then loses the
- * cluster, the offline breaker takes over. It begins open for the rest of those 60 s, and then
- * probes by itself. {@link Decide} admits the calls, and {@link Recorder} counts their ends.
+ * <p>The rules of a circuit run in the cluster, but a call must not wait for a request to the
+ * cluster. So the gate decides from memory, by the circuit's <i>view</i>: the last message in which
+ * a node has said whether to admit calls, and when to report them. Without the cluster, the gate
+ * decides with its offline breaker.
  *
- * <p>One lock guards the gate and its parts, through {@link #get} and {@link #change}. Its holder
- * never waits, runs no code of the program, and takes no lock of another gate.
+ * <p>For example, the view says to admit all calls. Five calls fail and are reported, and the next
+ * view says to admit none for 60 s. If the process then loses the cluster, the offline breaker
+ * takes over. It begins open for the rest of those 60 s, and then tests the dependency by itself.
+ *
+ * <p>This class keeps the state, and chooses whether the view or the breaker decides. {@link
+ * Decide} admits the calls, and {@link Recorder} counts their ends.
+ *
+ * <p>One lock guards the gate and its parts, through {@link #get} and {@link #change}. The thread
+ * that has the lock never waits, runs no code of the program, and takes no lock of another gate.
  *
  * <p>Terms:
  *
  * <ul>
- *   <li>view: what a node of the cluster tells this client about a circuit: whether to admit calls,
- *       and when to report them.
- *   <li>revision: the position in the cluster's log. Of two views, the one with the higher revision
- *       is newer.
- *   <li>generation: a number that the cluster raises when a circuit changes its state or stops the
- *       fleet. A call belongs to the generation that has admitted it.
- *   <li>origin: the cluster and the generation of the view that has admitted a call.
- *   <li>lane: the fast path on which the calls of a healthy circuit take no lock.
+ *   <li>offline breaker: a classic breaker in this process. It decides while the client cannot
+ *       reach the cluster, and while the cluster has suspended this client because only its calls
+ *       fail.
  *   <li>probe: a real call that tests whether the dependency is back, while the circuit is
  *       half-open.
  *   <li>permit: the cluster's permission for one probe.
- *   <li>hold: calls wait for the cluster's answer, because this process has just reported failures
- *       that can open the circuit.
- *   <li>offline breaker: the breaker in this process that decides while the cluster cannot, or
- *       during a suspension.
- *   <li>suspension: the cluster tells this client to reject its own calls, because they fail while
- *       those of other clients succeed.
- *   <li>mode: an operator's order to reject all calls of a circuit, or to admit all.
+ *   <li>hold: a short time in which new calls wait for the cluster's answer, because this process
+ *       has just reported enough failures to open the circuit.
+ *   <li>lane: the fast path on which the calls of a healthy circuit are admitted and counted
+ *       without a lock. It is <i>open</i> while calls may use it.
+ *   <li>generation: a number that the cluster raises each time a circuit changes its state, or
+ *       begins to reject nearly all calls because its dependency is down. Only calls that were
+ *       admitted in the current generation can change the state.
+ *   <li>origin: the id of the cluster and the generation at the time when a call was admitted.
+ *   <li>revision: a number that rises with each change that the cluster stores. Of two views, the
+ *       one with the higher revision is newer.
+ *   <li>mode: an operator's order that overrules a circuit, such as to reject all its calls or to
+ *       admit all.
+ *   <li>quorum: a working majority of the cluster's nodes. A node without one can have out-of-date
+ *       data.
+ *   <li>standalone: the client is set to work without any cluster, as in tests.
  * </ul>
  */
 public final class Gate {
 
-  /** The origin of the calls from {@code since} on, and that of earlier ones. */
+  /**
+   * Says which origin a call has, by the time of its start. Calls from {@code since} on have {@code
+   * origin}, and earlier calls have {@code before}.
+   */
   private record Era(Origin origin, long since, Origin before) {}
 
   public final CircuitName name;
   final GateContext context;
+
+  /** What the log has said about this circuit's rejections. */
   final RejectionLog.Entry rejections;
+
   public final Lane lane = new Lane(this::refresh);
+
+  /** The running calls that must count as slow if they last too long. */
   public final RunningCalls running = new RunningCalls();
+
+  /** Counts the running calls of an adaptive circuit, and limits them in an overload. */
   public final Load load = new Load();
+
+  /** Creates the circuit in the cluster. */
   public final Registration registration = new Registration(this);
+
   public final Permits permits = new Permits(this);
+
+  /** Says when a call should retry that is rejected after the open period has ended. */
   final Advice advice = new Advice();
+
+  /** Says when a call should retry that an adaptive circuit rejects in an overload or outage. */
   final Backlog backlog = new Backlog();
+
   public final Probes probes = new Probes(this);
   public final Recorder recorder = new Recorder(this);
+
+  /** The mode that nodes without a quorum have told. */
   public final HeardMode heard = new HeardMode(this);
+
+  /** Remembers a recovery that the offline breaker has seen, to tell the cluster later. */
   public final OfflineCalls offlineCalls = new OfflineCalls(this);
+
+  /** Models the breaker that this process would have without Brama, to time offline probes. */
   final OwnBreaker own = new OwnBreaker();
+
+  /** Tells a paused consumer of a queue when to try its next call. */
   public final Readiness readiness = new Readiness(this);
+
+  /** The program's listeners. Each gets the circuit's description before and after a change. */
   public final List<BiConsumer<Snapshot, Snapshot>> listeners = new CopyOnWriteArrayList<>();
 
-  /** Null for a client without a cluster. */
+  /** The part of the client that fetches this circuit's views. Null without a cluster. */
   public volatile @Nullable ViewSource feed;
 
   /**
@@ -95,24 +131,33 @@ public final class Gate {
   public volatile boolean declared;
 
   public volatile View view = new View(Json.EMPTY, Json.EMPTY, false, 0);
+
+  /** The node's instructions on which outcomes to report at once. */
   public volatile Reporting report = Reporting.of(Json.EMPTY);
 
-  /** The latest success was at this time or later. */
+  /** About when a call last succeeded. The real time can be a little later, never earlier. */
   volatile long succeededAt = -NEVER;
 
   /**
-   * The time of the last failure that may have happened inside another call of this circuit, on
-   * another thread. See {@link Ticket#isStray}.
+   * When the last <i>stray</i> call has failed. That is a call of which an adapter tells only after
+   * its end, on a thread that runs no other call of this circuit. It may still have been made
+   * inside such a call, on another thread.
    */
   volatile long strayFailedAt = -NEVER;
 
-  /** Whether {@link #report} has come from a stream. */
+  /**
+   * Whether {@link #report} has come over a stream, a connection on which a node sends each new
+   * view at once. The instructions in the answer to a single request then do not replace it.
+   */
   public boolean streamed;
 
-  /** Identifies the view, so that a node can leave out one that has not changed. */
+  /**
+   * The node's fingerprint of the view. The client sends it back, so that a node can leave out a
+   * view that has not changed. Empty to ask for the whole view.
+   */
   String tag = "";
 
-  /** The revision of the last view with a quorum. */
+  /** The revision of the last view from a node with a quorum. */
   long revision;
 
   /** The offline breaker while that decides, and else null. */
@@ -120,10 +165,13 @@ public final class Gate {
 
   @Nullable Hold hold;
 
-  /** The cluster has suspended this client. */
+  /** Whether the cluster has told this client to reject its own calls, because only they fail. */
   boolean suspended;
 
-  /** When this circuit alone goes offline, because its requests for permits get no answer. */
+  /**
+   * When the offline breaker takes over because requests for permits get no answer, although views
+   * still arrive. {@code NEVER} while such requests are answered.
+   */
   long unansweredAt = NEVER;
 
   private final ReentrantLock lock = new ReentrantLock();
@@ -132,8 +180,12 @@ public final class Gate {
   /** The next time at which the gate changes without a call or a message. */
   private volatile long dueAt = NEVER;
 
+  /** The revision of the last suspension, so that each suspension is applied only once. */
   private long lastSuspension;
+
+  /** The description of the circuit that the listeners have last been told. */
   private Snapshot announced = new Snapshot(State.CLOSED, Mode.NORMAL, 0, null, null, 0, 1, false);
+
   private @Nullable CompletableFuture<Boolean> nextChange;
 
   public Gate(GateContext context, CircuitName name) {
@@ -142,7 +194,11 @@ public final class Gate {
     rejections = new RejectionLog.Entry(name);
   }
 
-  /** Runs {@code action} with the lock, between bringing the gate up to date and publishing it. */
+  /**
+   * Runs {@code action} with the lock, and returns its result. Before the action, this brings the
+   * gate up to date with the time and with the lane's successes. After the action, it opens or
+   * closes the lane, and tells the listeners what has changed.
+   */
   public <T extends @Nullable Object> T get(long now, Supplier<T> action) {
     lock.lock();
     try {
@@ -181,7 +237,11 @@ public final class Gate {
     change(() -> {});
   }
 
-  /** Runs ten times a second, and takes the lock only if there is work. */
+  /**
+   * Does the work that the passing time causes: counts calls that have become slow, gives back an
+   * unused permit, and asks for a report that is due. Runs ten times a second, and takes the lock
+   * only if there is work.
+   */
   public void tick(long now) {
     running.forSlow(now, ticket -> change(() -> recorder.onSlow(ticket, now)));
     if (now >= dueAt || lane.hasSuccesses()) {
@@ -193,11 +253,15 @@ public final class Gate {
     }
   }
 
+  /** Returns the origin of a call that is admitted now. */
   public Origin origin() {
     return era.origin;
   }
 
-  /** Returns the origin for a call that began at this time, and is reported only after its end. */
+  /**
+   * Returns the origin of a call that began at this time. That is for adapters, which tell of a
+   * call only after its end.
+   */
   public Origin originAt(long time) {
     Era current = era;
     return time >= current.since ? current.origin : current.before;
@@ -213,6 +277,7 @@ public final class Gate {
 
   // All further methods need the lock.
 
+  /** Returns a future that the next {@link #change} completes. Waiting calls wait for it. */
   CompletableFuture<Boolean> nextChange() {
     if (nextChange == null) {
       nextChange = new CompletableFuture<>();
@@ -220,6 +285,7 @@ public final class Gate {
     return nextChange;
   }
 
+  /** Returns whether the client has no cluster, or has not reached it for too long. */
   boolean isOffline(long now) {
     ViewSource source = feed;
     return source == null || now >= source.offlineAt();
@@ -230,6 +296,7 @@ public final class Gate {
     return (isOffline(now) || now >= unansweredAt || view.isMissing()) && now >= view.modeUntil;
   }
 
+  /** Describes the circuit for the program, by the offline breaker if that decides. */
   public Snapshot snapshot(long now) {
     OfflineBreaker local = breaker;
     State state = local == null ? view.state : local.state;
@@ -258,11 +325,14 @@ public final class Gate {
       tag = message.text("tag", "");
       setView(message, now);
       heard.onView();
-      // A view does not show that permits get answers again.
+      // The cluster decides again, unless requests for permits still get no answer. The arrival of
+      // a view does not show that those requests work.
       if (now < unansweredAt) {
         offlineCalls.onOnline();
       }
       registration.onView(revision, message.is("unregistered"));
+      // A suspension names its clients by the ids of their reports, the sessions. A new one that
+      // names this client opens the offline breaker.
       Json suspension = message.object("suspension");
       if (suspension.integer("revision", 0) != lastSuspension
           && !Collections.disjoint(suspension.list("sessions"), context.sessions)) {
@@ -281,7 +351,10 @@ public final class Gate {
     }
   }
 
-  /** Stores a view, and resets all that belongs to the previous generation or that a mode ends. */
+  /**
+   * Stores a view. If it has a new origin or a mode, it also ends the hold, the suspension and the
+   * offline breaker, because the cluster or an operator has made a newer decision.
+   */
   public void setView(Json message, long now) {
     View next = new View(message, registration.policy(), context.status.standalone, now);
     Origin origin = new Origin(next.generation, next.isMissing() ? "" : context.clusterId);
@@ -291,7 +364,7 @@ public final class Gate {
       breaker = null;
       suspended = false;
       unansweredAt = NEVER;
-      // Otherwise all clients of a large fleet would ask for a permit at once.
+      // In a large fleet, ask for a permit after a random delay, or all clients would ask at once.
       permits.askAt =
           next.admit == Admit.ASK ? now + Clock.between(0, 1, context.pace.extraTime) : 0;
     }
@@ -319,6 +392,7 @@ public final class Gate {
     permits.returnOldPermit(now);
   }
 
+  /** Ends the hold, and counts this process's failures in a row from 0 again. */
   public void endHold() {
     hold = null;
     recorder.runs.clear();
@@ -334,7 +408,10 @@ public final class Gate {
     }
   }
 
-  /** Forgets the failures so far, which are old because the process has stood still. */
+  /**
+   * Forgets the failures so far, after the process has not run for 3 s or more. They are too old to
+   * say anything about the dependency.
+   */
   public void onResumed() {
     endHold();
     recorder.forgetCalls();
@@ -343,7 +420,10 @@ public final class Gate {
     }
   }
 
-  /** Forgets the revisions of a cluster that was replaced, as by a restore. */
+  /**
+   * Forgets what the gate knows of a cluster that was replaced, as by a restore from a backup. The
+   * revisions and generations of the new cluster are unrelated to the old ones.
+   */
   public void onNewCluster() {
     tag = "";
     revision = 0;
@@ -354,7 +434,11 @@ public final class Gate {
     registration.onNewCluster();
   }
 
-  /** Makes sure that there is an offline breaker exactly while the view does not decide. */
+  /**
+   * Creates the offline breaker if the view cannot decide, and removes it if the view can. The
+   * breaker decides without the cluster, during a suspension, and after a hold has got no answer.
+   * It begins open after a hold, and otherwise in the state of the last view.
+   */
   void chooseBreaker(long now) {
     heard.obey(now);
     boolean local =
@@ -376,7 +460,10 @@ public final class Gate {
     breaker.advance(now);
   }
 
-  /** Opens or closes the lane, and tells the listeners. */
+  /**
+   * Applies the consequences of a change: opens or closes the lane, sets {@link #dueAt}, and tells
+   * the log and the listeners.
+   */
   private void publish(long now) {
     chooseBreaker(now);
     ViewSource source = feed;
@@ -407,10 +494,12 @@ public final class Gate {
     } else if (hold != null) {
       next = Math.min(next, hold.until);
     }
+    // The log says when the circuit admits all calls again. That can be at the end of a ramp, the
+    // time in which a circuit that has closed admits a growing part of the calls.
     if (rejections.rejects() && Decide.admitsAll(this, now)) {
       context.rejections.note(rejections, null, "", now);
     } else if (rejections.rejects() && view.rampUntil() > now) {
-      next = Math.min(next, view.rampUntil()); // No view announces its end.
+      next = Math.min(next, view.rampUntil()); // No view announces the end of a ramp.
     }
     next = view.modeUntil > now ? Math.min(next, view.modeUntil) : next;
     next = unansweredAt > now ? Math.min(next, unansweredAt) : next;

@@ -3,13 +3,16 @@ package brama.client.internal.admission;
 import brama.client.internal.outcome.Classifier;
 
 /**
- * What each call keeps of the <i>handle</i>: the object through which the program uses a circuit.
+ * What a running call keeps of its <i>handle</i>. A handle is the object through which the program
+ * uses a circuit.
  *
  * <p>A program can make several handles of one circuit, each with its own rules for which errors
- * count. They share one {@link Gate}, which has the circuit's state in this process. The client can
- * forget a gate that nothing uses, so a running call must keep it in use.
+ * count as failures. These handles share one {@link Gate}, the object that has the circuit's state
+ * in this process. To free memory, the client forgets a gate that nothing uses any more. That must
+ * not happen while a call runs.
  *
- * @param classifier has the rules of the handle
- * @param use keeps the client from forgetting the gate, for as long as it is reachable
+ * @param classifier applies the handle's rules to the error or the result of a call
+ * @param use a marker object. The client keeps the gate for as long as anything refers to this
+ *     object
  */
 public record Handle(Classifier classifier, Object use) {}

@@ -12,38 +12,43 @@ import java.util.concurrent.atomic.LongAdder;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Counts the running calls of an adaptive circuit, and applies its limit. The methods that take the
- * time need the lock of the circuit's {@link Gate}.
+ * Counts the running calls of an adaptive circuit, and applies its limit. The methods with a
+ * parameter {@code now} need the lock of the circuit's {@link Gate}, the object that admits its
+ * calls.
  *
  * <p>An overloaded dependency recovers only if fewer calls run at a time. So the cluster can give
- * each client of an adaptive circuit a <i>limit</i>, as a part of the circuit's <i>view</i> (what a
- * node tells the client to do). To find that limit, the cluster needs each client's <i>load</i>:
- * how many calls run, how long the last success took, and which timeout calls have. If no call
- * states a timeout, the duration of the last call that timed out serves as a guess.
+ * each client of an adaptive circuit a <i>limit</i>. The limit is a part of the circuit's
+ * <i>view</i>, the message in which a node tells the client what to do.
  *
- * <p>A call must pass three checks of the limit:
+ * <p>To find that limit, the cluster needs each client's <i>load</i>: how many calls run, how long
+ * the last success took, and which timeout calls have. If the program has set no timeout, the
+ * client guesses one: the duration of the last call that timed out.
+ *
+ * <p>A limit has three fields, and a call must pass a check for each:
  *
  * <ul>
- *   <li>{@code share}: it passes with this probability.
- *   <li>{@code running}: it needs a free <i>slot</i>, and each running call takes one. A limit of
- *       2.4 gives 3 slots with a probability of 0.4, and otherwise 2. That rounding is drawn again
- *       when a call ends, so that asking again gains nothing.
- *   <li>{@code rate}: it takes a token from a bucket that gains so many tokens a second. A rate of
- *       0 turns this check off.
+ *   <li>{@code share}: the call passes with this probability.
+ *   <li>{@code running}: the number of <i>slots</i>. Each running call takes one, and a new call
+ *       needs a free one. A fraction is rounded at random: 2.4 gives 3 slots with a probability of
+ *       0.4, and otherwise 2. The client rounds anew only when a call ends. Otherwise a rejected
+ *       caller could ask again until it is lucky.
+ *   <li>{@code rate}: the call takes a token from a bucket that gains so many tokens a second. A
+ *       rate of 0 turns this check off.
  * </ul>
  *
- * <p>A call that never ends must not keep its slot. So calls are counted in <i>cohorts</i>, by the
- * period in which they began, and only the last two cohorts count. With a period of 2 s, such a
- * call is forgotten after 2 to 4 s.
+ * <p>A call that never ends must not keep its slot for ever. So time is divided into
+ * <i>periods</i>, whose length the limit states. The calls that began in one period form a
+ * <i>cohort</i>, and only the last two cohorts count as running. A call therefore loses its slot
+ * after one to two periods: with a period of 2 s, after 2 to 4 s.
  *
  * <p>Terms:
  *
  * <ul>
- *   <li>ticket: an admitted call, with what is needed to count its end.
- *   <li>past call: a call that an adapter, such as that for Resilience4j, reports only after its
- *       end.
- *   <li>detached call: a call whose ticket was given up while its work goes on. It keeps its slot
- *       until its end is reported as a past call.
+ *   <li>ticket: the object that stands for an admitted call until the call ends.
+ *   <li>past call: a call of which the client learns only after its end, with its duration. The
+ *       adapter for Resilience4j counts calls in this way.
+ *   <li>detached call: a call whose ticket an adapter has given up while the work goes on. The call
+ *       keeps its slot until the adapter tells its end as a past call.
  * </ul>
  *
  * <p>See "Limit" in docs/internals/protocol.md.
@@ -51,48 +56,76 @@ import org.jspecify.annotations.Nullable;
 public final class Load {
   private static final long PERIOD_WITHOUT_LIMIT = 600 * Clock.SECOND;
 
-  /** So many successes of each report are timed. After them, one in so many is timed. */
+  /**
+   * Reading the clock costs time. So after each report to the cluster, the client measures the
+   * duration of only the first 256 successes, and then of a random one in 256.
+   */
   private static final int TIMED = 256;
 
-  /** The calls that began in one period. Those that never end are forgotten with it. */
+  /**
+   * The calls that began in one period.
+   *
+   * @param since when the cohort was begun
+   * @param running how many of its calls still run
+   * @param detached how many of those running calls are detached
+   */
   record Cohort(long since, LongAdder running, AtomicLong detached) {
     Cohort(long since) {
       this(since, new LongAdder(), new AtomicLong());
     }
 
+    /** Returns whether this is the marker for calls that have no slot of their own. */
     boolean isShared() {
       return since == Clock.NEVER;
     }
 
+    /** Takes one detached call off the count. Returns false if there is none. */
     boolean attach() {
       return detached.getAndUpdate(count -> Math.max(count - 1, 0)) > 0;
     }
   }
 
-  /** The cohort of a call inside another one. Such a call is timed, but not counted as running. */
+  /**
+   * The marker for a call that is made inside another call of the same circuit. It uses the slot of
+   * that outer call, so it does not count as running. Its duration still counts.
+   */
   private static final Cohort SHARED_SLOT = new Cohort(Clock.NEVER);
 
+  /** The cohort of the current period. {@link #old} is that of the period before. */
   private volatile Cohort young = new Cohort(-Clock.NEVER);
+
   private volatile Cohort old = new Cohort(-Clock.NEVER);
+
+  /** A random number from 0 to 1 that is added to the number of slots before rounding down. */
   private volatile double rounding = current().nextDouble();
 
   /** The duration of the last success. */
   private volatile long success;
 
-  /** The time limit of the last call that had one, or 0. */
+  /** The timeout of the last call that had one, or 0. */
   private volatile long timeout;
 
-  /** The duration of the last call that timed out, which is the guess for the time limit. */
+  /** The duration of the last call that timed out, or 0. It is the guess for the timeout. */
   private volatile long timedOut;
 
-  private int timed; // A lost update only times one more call.
+  /**
+   * How many successes were measured since the last report. Threads write this without a lock: a
+   * lost update only causes one more measurement.
+   */
+  private int timed;
+
   private Json limit = Json.EMPTY;
   private long period = PERIOD_WITHOUT_LIMIT;
+
+  /** When the current period has begun. */
   private long rotatedAt;
+
   private double tokens = 1;
+
+  /** When the bucket last gained its tokens. */
   private long filledAt;
 
-  /** Applies the limit of a new view, which is empty if there is none. */
+  /** Takes the limit of a new view. {@code next} is empty if the view has no limit. */
   void follow(Json next, long now) {
     advance(now);
     limit = next;
@@ -109,7 +142,12 @@ public final class Load {
     return passes;
   }
 
-  /** Returns the load for a report, with the share of successes that the client samples. */
+  /**
+   * Returns the load, for a report to the cluster.
+   *
+   * @param share the fraction of its successes that the client reports at once. The cluster gets it
+   *     with the load. It is unrelated to the limit's field of the same name
+   */
   public Json state(double share, long now) {
     timed = 0;
     return Json.of("running", advance(now), "share", share)
@@ -117,7 +155,10 @@ public final class Load {
         .put("timeout_ms", Math.min((timeout > 0 ? timeout : timedOut) / MILLI, Integer.MAX_VALUE));
   }
 
-  /** Refills the tokens, rotates the cohorts, and returns the number of running calls. */
+  /**
+   * Adds the tokens that the bucket has gained, and begins a new cohort if the period is over.
+   * Returns the number of running calls.
+   */
   private long advance(long now) {
     double rate = limit.number("rate", 0);
     double gained = rate * (double) Math.max(now - filledAt, 0) / Clock.SECOND;
@@ -131,7 +172,13 @@ public final class Load {
     return Math.max(young.running.sum() + old.running.sum(), 0);
   }
 
-  /** Counts an admitted call as running, unless it shares the slot of the call around it. */
+  /**
+   * Counts an admitted call as running, if the node asks for the load. A call that shares the slot
+   * of its outer call is not counted.
+   *
+   * @param limitOfCall the timeout of the call, or {@code NEVER}
+   * @param outer the running call of the same circuit inside which this call is made, if any
+   */
   public void begin(Ticket ticket, long limitOfCall, @Nullable Ticket outer) {
     if (ticket.gate.report.load()) {
       boolean isInner = outer != null && outer.sharesSlot();
@@ -147,8 +194,9 @@ public final class Load {
   }
 
   /**
-   * Gives a past call the slot of a detached one, so that its end frees that slot. The start of a
-   * past call is not exact, so this tries both cohorts.
+   * Gives a past call the slot of a detached call, so that the end of the past call frees that
+   * slot. The start of a past call is computed from its duration, and is not exact. So if the
+   * likely cohort has no detached call, this tries the other one.
    */
   public Ticket resume(Ticket ticket) {
     if (ticket.gate.report.load() && ticket.began >= old.since) {
@@ -167,9 +215,10 @@ public final class Load {
       }
       ticket.cohort.running.decrement();
     } else if (!ticket.gate.report.load()) {
-      return; // Otherwise the time of a past call counts, also if it has no slot.
+      return; // The node does not ask for the load, so it needs no duration.
     }
-    // Any success can refute a guessed timeout.
+    // A success that takes longer than the guessed timeout shows that the guess is wrong. So each
+    // success is measured while there is a guess.
     boolean guesses = timedOut > 0 && timeout == 0;
     if (outcome == Outcome.SUCCESS && (timed < TIMED || guesses || current().nextInt(TIMED) == 0)) {
       timed = Math.min(timed + 1, TIMED);

@@ -7,7 +7,8 @@ import org.jspecify.annotations.Nullable;
 
 /**
  * The state of the breaker that decides without the cluster. {@link Decide} admits calls by it, and
- * {@link Recorder} opens and closes it. Needs the lock of the circuit's {@link Gate}.
+ * {@link Recorder} opens and closes it. Needs the lock of the circuit's {@link Gate}, the object
+ * that has this breaker.
  *
  * <p>Calls need a guard also while the cluster cannot decide. So each circuit can fall back on a
  * classic breaker in this process, the <i>offline breaker</i>. It also decides during a
@@ -22,28 +23,40 @@ import org.jspecify.annotations.Nullable;
  * <p>See "Offline" in docs/internals/protocol.md.
  */
 public final class OfflineBreaker {
+  /** The recent calls and failures, for a policy that opens at a failure rate. */
   final RateWindow window = new RateWindow();
+
   public State state = State.CLOSED;
+
+  /** Why the breaker has opened: usually the text of the last failure. */
   @Nullable String reason;
 
-  /** When the open period ends, or the probe is given up. */
+  /**
+   * While the breaker is open, when it becomes half-open. While a probe runs, when another call may
+   * probe in its place.
+   */
   public long retryAt = NEVER;
 
   /** The running probe. While it is set, no other call can be a probe. */
   @Nullable Ticket probe;
 
-  /** Identifies the current state, so that a probe from an earlier one cannot close the breaker. */
+  /**
+   * A marker that is replaced at each change of the state. A probe remembers it. So a probe that
+   * began before the last change cannot close the breaker.
+   */
   Object period = new Object();
 
   /**
-   * Identifies the current outage, across failed probes. It is replaced when the breaker closes.
+   * A marker that is replaced only when the breaker closes. So it stays the same for a whole
+   * outage, however many probes fail.
    */
   Object outage = new Object();
 
   /**
-   * Whether something else than its own count has opened the breaker, such as the last known state
-   * of the shared circuit. {@link OwnBreaker} then says how long it stays open after a failed
-   * probe.
+   * Whether the breaker was opened from outside, and not by failures that it has counted. For
+   * example, it begins open if the cluster's circuit was open when the client lost the cluster.
+   * This process may then have had no failure at all. So after a failed probe, such a breaker can
+   * stay open for less than the usual time. {@link OwnBreaker} computes how long.
    */
   boolean inherited;
 
@@ -51,6 +64,7 @@ public final class OfflineBreaker {
     enter(State.OPEN, why, until);
   }
 
+  /** Opens the breaker from outside: see {@link #inherited}. */
   void inherit(@Nullable String why, long until) {
     open(why, until);
     inherited = true;
@@ -62,7 +76,7 @@ public final class OfflineBreaker {
     enter(State.CLOSED, null, NEVER);
   }
 
-  /** Makes room for a probe once the open period, or the time of the last probe, has passed. */
+  /** Lets the next call probe, if the open time is over or the running probe takes too long. */
   void advance(long now) {
     if (now >= retryAt && state == State.HALF_OPEN) {
       freeSlot();

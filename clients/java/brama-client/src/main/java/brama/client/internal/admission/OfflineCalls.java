@@ -14,19 +14,22 @@ import org.jspecify.annotations.Nullable;
 
 /**
  * Tells the cluster of a recovery that the client has seen without it. Needs the lock of the
- * circuit's {@link Gate}.
+ * circuit's {@link Gate}, the object that admits or rejects its calls.
  *
  * <p>A client is <i>offline</i> while it cannot reach the cluster. A breaker in this process then
  * decides, and tests the dependency with single calls, its <i>probes</i>. The cluster sees none of
- * that. If the calls end before the cluster returns, nothing would tell it of a recovery, and the
- * circuit would stay down. So the client remembers what it has seen, and reports that once, as an
- * extra <i>item</i> (an entry of a report). The cluster can count that item as a successful probe.
+ * that. Suppose that a probe succeeds, and that the program stops making calls before the cluster
+ * returns. Then no call would show the recovery to the cluster, and the circuit would stay down. So
+ * the client remembers what it has seen, and reports that once, as an extra <i>item</i> (an entry
+ * of a report). The cluster can count that item as a successful probe.
  *
  * <p>For example, the last failure ends at 0 s, a successful probe begins at 5 s, and 16 more calls
- * succeed. At 9 s the client is online again, and the node's <i>view</i> of the circuit says that
- * it is still open. The item then has a failure age of 9 s, a probe age of 4 s, and 17 successes.
- * It names the view's <i>generation</i>, the number of the circuit's current state. No item is sent
- * if the circuit is closed, or if an operator has overruled it with a <i>mode</i>.
+ * succeed. At 9 s the client is online again, and the node's message about the circuit, the
+ * <i>view</i>, says that the circuit is still open. The item says how long ago the failure ended (9
+ * - 0 = 9 s), how long ago the probe began (9 - 5 = 4 s), and how many calls have succeeded (1 + 16
+ * = 17). It also names the view's <i>generation</i>, a number that the cluster raises at each
+ * change of the circuit's state. No item is sent if the circuit is closed, or if an operator has
+ * overruled it with a <i>mode</i>.
  *
  * <p>See "Report an offline probe" in docs/internals/protocol.md.
  */
@@ -37,20 +40,25 @@ public final class OfflineCalls {
   private long probeAt = NEVER;
   private long failureAt = NEVER;
 
-  /** The successes from the first such probe on, or since a later failure. */
+  /** The successes from the first successful probe on. A failure sets this count back to 0. */
   private long successes;
 
-  /** The generation of the view that has made the report due, or 0. */
+  /** The generation that the item will name. It is 0 while no item is due. */
   private long generation;
 
   OfflineCalls(Gate gate) {
     this.gate = gate;
   }
 
-  /** Notes a success that was not slow. It must run before that success closes the breaker. */
+  /**
+   * Notes a success, which the policy has not counted as a slow call. This must run before that
+   * success closes the breaker, because it reads the breaker's state.
+   */
   void onSuccess(Ticket ticket, long now) {
     OfflineBreaker breaker = gate.breaker;
-    // An adapter can have a breaker too, and reports its probes only after their end.
+    // The call is a probe if the breaker has admitted it as one. An adapter, such as that for
+    // Resilience4j, can also probe by itself, and tell of the call only after its end, with its
+    // duration. Such a call counts as a probe if the breaker is not closed.
     if (breaker != null
         && (breaker.period.equals(ticket.period)
             || (ticket.hasStatedDuration() && breaker.state != State.CLOSED))
@@ -117,6 +125,10 @@ public final class OfflineCalls {
     return probeAt == NEVER && failureAt == NEVER;
   }
 
+  /**
+   * Returns whether the breaker decides for lack of the cluster. It also decides while the cluster
+   * has suspended this client for its own failures, but those calls need no extra item.
+   */
   private boolean isOffline(long now) {
     return gate.lacksCluster(now) && !gate.suspended;
   }

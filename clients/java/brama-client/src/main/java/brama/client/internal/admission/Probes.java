@@ -9,45 +9,59 @@ import java.util.List;
 
 /**
  * Tracks the probes of this process, and the calls inside and beside them. Needs the lock of the
- * circuit's {@link Gate}.
+ * circuit's {@link Gate}, the object that admits or rejects its calls.
  *
  * <p>A half-open circuit admits one call as a <i>probe</i> of its dependency, and rejects the
- * others. A call that begins together with the probe, before that is 100 ms old, is its
- * <i>sibling</i>. Some programs start several calls as a group, and cancel all of them at the first
- * error. There, the rejection of a sibling cancels the probe, so the circuit would never close. The
- * cure is that siblings wait for the probe's end, instead of being rejected.
+ * others. Two kinds of calls need an exception, because their rejection would spoil each probe, and
+ * the circuit would never close.
+ *
+ * <p>An <i>inner call</i> is a guarded call of the same circuit that the probe's own code makes.
+ * Its rejection would make the probe fail. So it passes.
+ *
+ * <p>A <i>sibling</i> is a call that begins beside the probe, before the probe is 100 ms old. Some
+ * programs start several calls as a group, and cancel all of them at the first error. There, the
+ * rejection of a sibling cancels the probe. So in such a program, siblings wait for the probe's
+ * end. The client recognizes such a program by a probe that is cancelled soon after the rejection
+ * of a sibling. It then <i>blames</i> that rejection. {@link Siblings} has this rule.
  *
  * <p>For example, a group starts 3 calls. The first becomes the probe, and succeeds after 80 ms.
- * The other two wait until the cluster has answered its report, and then pass the closed circuit.
- * {@link Siblings} decides from cancelled probes whether siblings must wait.
- *
- * <p>A probe can also make a guarded call of the same circuit itself. That <i>inner call</i>
- * passes, or each probe would fail.
+ * The other two wait until the client has reported that success and the cluster has answered. The
+ * circuit is then closed, and they pass.
  *
  * <p>Terms:
  *
  * <ul>
- *   <li>ticket: an admitted call, with what is needed to count its end.
+ *   <li>ticket: the object that stands for an admitted call until the call ends.
  *   <li>permit: the cluster's permission for one probe.
  *   <li>overdue sibling: a call that began together with a probe, and has waited too long for that
- *       probe's end.
- *   <li>generation: a number that the cluster raises when a circuit changes its state or stops the
- *       fleet. A call belongs to the generation that has admitted it.
- *   <li>offline breaker: the breaker in this process that decides while the cluster cannot, or
- *       during a suspension.
+ *       probe's end. A few such calls are admitted beside the probe.
+ *   <li>offline breaker: a classic breaker in this process. It decides while the client cannot
+ *       reach the cluster, and while the cluster has suspended this client because only its calls
+ *       fail.
+ *   <li>generation: a number that the cluster raises each time a circuit changes its state, or
+ *       begins to reject nearly all calls because its dependency is down. Only calls that were
+ *       admitted in the current generation can change the state.
  * </ul>
  *
  * <p>See "Probes" in docs/internals/protocol.md.
  */
 public final class Probes {
-  /** After this time, a probe affects only the siblings that wait for it. */
+  /**
+   * How long a running probe affects other calls, because a probe can hang. After this time it is
+   * forgotten, unless siblings still wait for it.
+   */
   static final long TIMEOUT = 30 * SECOND;
 
   private static final class Probe {
     final Ticket ticket;
     final Siblings.OfProbe siblings;
+
+    /** When the probe is forgotten, even if it has not ended. */
     long keptUntil;
+
     boolean ended;
+
+    /** Whether the report with the probe's outcome has been sent. */
     boolean sent;
 
     Probe(Ticket ticket, Siblings.OfProbe siblings) {
@@ -63,10 +77,15 @@ public final class Probes {
 
   private final Gate gate;
 
-  /** The probes of the current period that run, or whose report has no answer yet. */
+  /**
+   * The probes that run, or whose report has no answer yet. All began in the current half-open
+   * period.
+   */
   private final List<Probe> current = new ArrayList<>();
 
   private final Siblings rule = new Siblings();
+
+  /** When a call was last rejected because it could not be the probe. */
   private long rejectedAt = -NEVER;
 
   /** Whether all calls pass while a probe runs. See {@link #widen}. */
@@ -79,6 +98,7 @@ public final class Probes {
   void add(Ticket ticket, Caller caller) {
     var probe = new Probe(ticket, rule.onProbe(outage(), caller.hasWaitedForProbe));
     probe.siblings.onPermit(ticket.began - caller.askedAt);
+    // A call that was rejected while this probe waited for its permit is a sibling too.
     if (rejectedAt >= caller.askedAt) {
       probe.siblings.onRejected(rejectedAt);
     }
@@ -97,9 +117,11 @@ public final class Probes {
   }
 
   /**
-   * Notes that the circuit has rejected a call inside its own probe. A pool or a future has moved
-   * that call to another thread. No probe could ever succeed, so each call now passes while one
-   * runs here.
+   * Lets all calls of the circuit pass in this process whenever a probe runs, from now on.
+   *
+   * <p>The client recognizes an inner call by its thread. If a pool or a future moves that call to
+   * another thread, the client cannot recognize it, and rejects it. No probe could then succeed.
+   * This method runs after a probe has ended with such a rejection.
    */
   void widen() {
     wide = true;
@@ -110,7 +132,13 @@ public final class Probes {
             + "admits all calls while it runs a probe. Guard only the outer call");
   }
 
-  /** Returns whether a call waits for a probe, which its rejection would cancel. */
+  /**
+   * Returns whether a call must wait as the sibling of a probe. If so, that probe is remembered at
+   * least until the call gives up.
+   *
+   * @param askedAt when the call has asked for admission
+   * @param until when the call gives up
+   */
   boolean detain(long askedAt, long until) {
     boolean waits = false;
     for (Probe probe : current) {
@@ -132,7 +160,7 @@ public final class Probes {
     return false;
   }
 
-  /** Notes a cancellation, and returns whether the rejection of a sibling is blamed for it. */
+  /** Notes that a probe was cancelled. Returns whether the rejection of a sibling is blamed. */
   boolean onCancelled(Ticket ticket, long now) {
     for (Probe probe : current) {
       if (probe.ticket == ticket) {
@@ -142,8 +170,10 @@ public final class Probes {
     return false;
   }
 
+  /** Notes the rejection of a call, which can be blamed if a probe beside it is cancelled next. */
   void onRejected(Caller caller, long now) {
-    // The time limit that ends such a call ends the probes beside it too, so it is no cause.
+    // A call that was interrupted, or has waited for a probe, is rejected because its caller has
+    // given up or has no time left. That also cancels the probe, so the rejection is not to blame.
     if (caller.interrupted || caller.hasWaitedForProbe) {
       return;
     }
@@ -160,8 +190,9 @@ public final class Probes {
   }
 
   /**
-   * Notes that this thread throws a rejection. If the thread has begun a probe and then cancels it,
-   * the rejection was that of an inner call.
+   * Notes that the current thread throws a rejection, and marks the probes that this thread has
+   * begun. If the thread then cancels such a probe, the client concludes that it has rejected an
+   * inner call.
    */
   public void onThrown() {
     for (Probe probe : current) {
@@ -196,16 +227,17 @@ public final class Probes {
   }
 
   /**
-   * Returns what identifies the outage: the generation, or the time until the offline breaker
-   * closes. Unlike a period, that outlasts the failed probes of the breaker.
+   * Returns a value that stays equal for as long as siblings must wait after a blamed rejection.
+   * With the cluster, it changes with the generation. With the offline breaker, it changes only
+   * when that breaker closes, and not when a probe fails.
    */
   private Object outage() {
     return gate.breaker == null ? gate.origin() : gate.breaker.outage;
   }
 
   /**
-   * Returns what identifies the half-open period: the generation, or the current state of the
-   * offline breaker.
+   * Returns a value that stays equal for one half-open period. With the cluster, it changes with
+   * the generation. With the offline breaker, it changes with each change of that breaker's state.
    */
   Object period() {
     return gate.breaker == null ? gate.origin() : gate.breaker.period;

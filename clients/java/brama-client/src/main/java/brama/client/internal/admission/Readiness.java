@@ -15,68 +15,108 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Says when the process should try its next call. Needs the lock of the circuit's {@link Gate}.
+ * Says when the process should try its next call. Needs the lock of the circuit's {@link Gate}, the
+ * object that admits or rejects its calls.
  *
  * <p>A consumer of a queue pauses while its calls would be rejected. It cannot wait for the circuit
- * to close: only a call shows that the dependency is back, and a fleet that waits makes none. So
- * each pause ends after a time, or with a new <i>view</i> (a node's message about the circuit). The
- * circuit is then <i>ready</i>.
+ * to close. Only a call shows that the dependency is back, and if all consumers wait, nobody makes
+ * that call. So each pause ends after a time, or with a new <i>view</i> (a node's message that says
+ * what to do with the circuit's calls). The circuit is then <i>ready</i>: a call is worth trying,
+ * although it can still be rejected.
  *
- * <p>An open circuit rejects all calls, so its pause is the rest of the open period. A half-open
- * circuit admits some calls, and so does an adaptive circuit that has <i>stopped</i> the fleet
- * because its dependency is down. The process cannot know which calls will pass. So these circuits
- * are ready until they reject a call. That rejection begins a short pause, the <i>backoff</i>: its
- * time to retry, but at least 0.5 s and at most 5 s.
+ * <p>The length of the pause depends on the circuit:
  *
- * <p>For example, a circuit that stays open for 40 s more is ready in 40 s. A stopped circuit is
- * ready now. If it then rejects a call with a time to retry of 3 s, it is ready in 3 s.
+ * <ul>
+ *   <li>An open circuit rejects all calls, so the pause is the rest of its open period. A circuit
+ *       that stays open for 40 s more is ready in 40 s.
+ *   <li>A half-open circuit admits a few calls, and the process cannot know which. So it is ready
+ *       until it rejects a call. That rejection begins a short pause, the <i>backoff</i>. The
+ *       backoff lasts for the rejection's time to retry, but for at least 0.5 s and at most 5 s.
+ *       After a rejection that says to retry in 3 s, the circuit is ready in 3 s.
+ *   <li>In a <i>stop</i>, an adaptive circuit rejects nearly all calls because its dependency is
+ *       down. It still admits a few, so it has the same backoff.
+ *   <li>Any other circuit is ready, even if it rejects a part of the calls in an overload.
+ * </ul>
  *
  * <p>Terms:
  *
  * <ul>
- *   <li>mode: an operator's order to reject all calls of a circuit, or to admit all.
- *   <li>hold: calls wait for the cluster's answer, because this process has just reported failures
- *       that can open the circuit.
- *   <li>offline breaker: the breaker in this process that decides while the cluster cannot, or
- *       during a suspension.
+ *   <li>mode: an operator's order that overrules a circuit, such as to reject all its calls or to
+ *       admit all.
+ *   <li>hold: a short time in which new calls wait for the cluster's answer, because this process
+ *       has just reported enough failures to open the circuit.
+ *   <li>offline breaker: a classic breaker in this process. It decides while the client cannot
+ *       reach the cluster, and while the cluster has suspended this client because only its calls
+ *       fail.
  * </ul>
  *
  * <p>See "Readiness" in docs/internals/protocol.md.
  */
 public final class Readiness {
-  /** What an adapter needs, besides the snapshot, to show the pauses as states. */
+  /**
+   * Whether a consumer should pause. The adapter for Resilience4j needs this to show a pause as an
+   * open breaker, because the circuit's own state stays closed in a stop.
+   */
   public enum Stage {
-    /** The circuit is ready, and the snapshot says the rest. */
+    /** The circuit is ready, and its ordinary state describes it. */
     READY,
     /** The circuit is not ready. */
     PAUSED,
-    /** The circuit is ready only for a try: in a stop, or if a call must renew an open view. */
+    /**
+     * The circuit is ready, but the call will probably be rejected. That is so in a stop. It is
+     * also so if the view says open although its time has passed, and only a call fetches a new
+     * view.
+     */
     TRYING
   }
 
-  /** What the circuit was like at the rejection. The backoff ends when any of these changes. */
+  /**
+   * What the circuit was like at the rejection that began the backoff. The backoff ends when any of
+   * these values changes.
+   *
+   * @param period a marker that changes when the circuit or its offline breaker changes its state
+   * @param admit whether the view says to admit all calls or none, or to ask the cluster
+   * @param mode the mode of the view
+   * @param down whether the circuit is in a stop
+   */
   private record Cause(Object period, Admit admit, Mode mode, boolean down) {}
 
-  /** This is also the pause of an open view whose time has passed. */
+  /**
+   * The shortest backoff. It is also the pause if the open period is over, but the view that ends
+   * it has not arrived yet.
+   */
   private static final long SHORTEST = SECOND / 2;
 
-  /** This is also the stated pause if the real one has no end. */
+  /**
+   * The longest backoff. It is also the answer for a pause without an end, as in a mode that lasts
+   * until an operator lifts it. The consumer then asks again after this time.
+   */
   private static final long LONGEST = 5 * SECOND;
 
-  /** The result of {@link #knownPause} if only a rejection shows that calls should pause. */
+  /** The result of {@link #knownPause} if the state implies no pause, and the backoff applies. */
   private static final long UNKNOWN = -1;
 
-  /** These run on the thread of the listeners after the stage has changed. They need no lock. */
+  /**
+   * Callbacks that run after the {@link Stage} has changed, on the client's thread for listeners.
+   * The list can be changed without the lock.
+   */
   public final List<Runnable> listeners = new CopyOnWriteArrayList<>();
 
   private final Gate gate;
+
+  /** The callbacks from {@link #watch}. Each wakes one consumer that sleeps through a pause. */
   private final Set<Runnable> waiters = new HashSet<>();
 
-  /** Each waiter asks again at this time or earlier. */
+  /**
+   * The latest time at which a sleeping consumer wakes by itself. If the circuit will be ready
+   * before that, all are woken.
+   */
   private long awaitedUntil;
 
   private @Nullable Cause cause;
   private long backoffEnd;
+
+  /** The stage at the time when the listeners were last told. */
   private Stage announced = Stage.READY;
 
   Readiness(Gate gate) {
@@ -93,8 +133,9 @@ public final class Readiness {
   }
 
   /**
-   * Is {@link #readyIn}, and runs {@code wake} once if the circuit becomes ready sooner or the
-   * client closes. {@code wake} runs with the lock, so it must not wait.
+   * Returns the pause, as {@link #readyIn} does. If there is a pause, {@code wake} runs once as
+   * soon as the pause gets shorter or the client closes. {@code wake} runs with the lock, so it
+   * must not wait.
    */
   public long watch(Runnable wake, long now) {
     long pause = readyIn(now);
@@ -105,7 +146,7 @@ public final class Readiness {
     return pause;
   }
 
-  /** Returns whether {@code wake} was still waiting. */
+  /** Removes a callback of {@link #watch}. Returns false if it is gone, as after it has run. */
   public boolean unwatch(Runnable wake) {
     return waiters.remove(wake);
   }
@@ -114,6 +155,7 @@ public final class Readiness {
     return waiters.size();
   }
 
+  /** Returns the stage now. An open {@link Lane} is the fast path of a circuit that admits all. */
   public Stage stage(long now) {
     View view = gate.view;
     if (readyIn(now) > 0) {
@@ -134,8 +176,8 @@ public final class Readiness {
   }
 
   /**
-   * Wakes the waiters and tells the listeners after a change of the gate. Returns when the time
-   * alone can next change the stage.
+   * Wakes the sleeping consumers and tells the listeners, after a change of the gate. Returns when
+   * this method must run again, because the stage can then change without any other event.
    */
   long publish(long now) {
     if (cause != null && (now >= backoffEnd || !cause.equals(currentCause()))) {
@@ -160,19 +202,24 @@ public final class Readiness {
   }
 
   /**
-   * Returns the pause that the state of the circuit implies, or {@link #UNKNOWN}. It makes the
-   * checks of {@link Decide#decide} in the same order, but admits and counts nothing.
+   * Returns the pause that the state of the circuit implies, or {@link #UNKNOWN}. It looks at the
+   * same things as the decision about a real call, in the same order: a missing view, the offline
+   * breaker, a hold, and the view. But it admits and counts nothing.
    */
   private long knownPause(long now) {
     if (wouldAwaitView(now)) {
       return 0;
     }
     long pause = gate.breaker != null ? pauseOf(gate.breaker, now) : pauseOf(gate.view, now);
-    // Only a call sends the request whose answer can end these rejections.
+    // In two cases, only a call makes the client ask the cluster for news. One is that its requests
+    // for permission to test the dependency get no answer. The other is that it has no stream, the
+    // connection on which a node sends new views by itself. A long pause would then hide a
+    // recovery, so the short backoff applies.
     boolean needsCall = now >= gate.unansweredAt || !gate.context.settings.stream;
     return pause > 0 && needsCall && !gate.isOffline(now) ? UNKNOWN : pause;
   }
 
+  /** Returns whether a call would now wait for a view, instead of being decided at once. */
   private boolean wouldAwaitView(long now) {
     ViewSource feed = gate.feed;
     if (feed == null

@@ -24,7 +24,7 @@ import org.jspecify.annotations.Nullable;
 
 /**
  * Counts the end of each call, and decides when the cluster must learn of it. Needs the lock of the
- * circuit's {@link Gate}.
+ * circuit's {@link Gate}, the object that admits or rejects its calls.
  *
  * <p>One request for each call would overload the cluster, but a failure must reach it quickly. So
  * most outcomes wait for the <i>regular report</i>, about once a second. An outcome that can change
@@ -32,76 +32,114 @@ import org.jspecify.annotations.Nullable;
  * example, 500 successes in a second cause one report, and a failure after them can cause another
  * at once.
  *
- * <p>In a large fleet, stray failures would seem to come in a row if only they were reported early.
- * There the node asks the client to <i>sample</i> a random share of its calls, such as 1 %, both
- * successes and failures. Sampled calls are reported early, and only they count for failures in a
- * row.
+ * <p>Early reports can mislead the cluster. In a large fleet, five unrelated failures would arrive
+ * before the many successes between them, and would look like five failures in a row. So there the
+ * node asks the client to <i>sample</i> a random fraction of its calls, such as 1 %, both successes
+ * and failures. Sampled calls are reported early, and only they count for failures in a row.
  *
  * <p>A timeout is not the dependency's fault if this process has used up the time. <i>Lost time</i>
- * is the call's wait for admission, plus the <i>stalls</i> in which the process did not run. For
- * example, a call that times out after 2 s counts as a failure after a stall of 300 ms, and is
+ * is the call's wait for admission, plus the <i>stalls</i> in which the process did not run. A
+ * timeout is ignored if the lost time is more than half of the call's whole time. For a call that
+ * times out after 2 s, half is 1 s. So it counts as a failure after a stall of 0.3 s, and is
  * ignored after one of 1.2 s.
  *
  * <p>Terms:
  *
  * <ul>
- *   <li>ticket: an admitted call, with what is needed to count its end.
- *   <li>item: the part of a report that has outcomes of one circuit and one generation.
- *   <li>generation: a number that the cluster raises when a circuit changes its state or stops the
- *       fleet. A call belongs to the generation that has admitted it.
- *   <li>totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
- *       counts only there, and cannot change the state.
- *   <li>origin: the cluster and the generation of the view that has admitted a call.
- *   <li>lane: the fast path on which the calls of a healthy circuit take no lock.
+ *   <li>view: the message in which a node of the cluster tells this client whether to admit the
+ *       calls of a circuit, and when to report them.
+ *   <li>ticket: the object that stands for an admitted call until the call ends.
+ *   <li>generation: a number that the cluster raises each time a circuit changes its state, or
+ *       begins to reject nearly all calls because its dependency is down. Only calls that were
+ *       admitted in the current generation can change the state.
+ *   <li>origin: the id of the cluster and the generation at the time when a call was admitted.
+ *   <li>totals: the statistics of all calls of a circuit. An outcome that is reported with
+ *       generation 0 counts only there, and cannot change the state.
+ *   <li>item: an entry of a report, with the summed outcomes of one circuit and one generation.
  *   <li>probe: a real call that tests whether the dependency is back, while the circuit is
  *       half-open.
  *   <li>permit: the cluster's permission for one probe.
- *   <li>run: the failures in a row of this process.
- *   <li>hold: calls wait for the cluster's answer, because this process has just reported failures
- *       that can open the circuit.
- *   <li>offline breaker: the breaker in this process that decides while the cluster cannot, or
- *       during a suspension.
+ *   <li>hold: a short time in which new calls wait for the cluster's answer, because this process
+ *       has just reported enough failures to open the circuit.
+ *   <li>offline breaker: a classic breaker in this process. It decides while the client cannot
+ *       reach the cluster, and while the cluster has suspended this client because only its calls
+ *       fail.
+ *   <li>lane: the fast path on which the calls of a healthy circuit are admitted and counted
+ *       without a lock. It is <i>open</i> while calls may use it.
+ *   <li>class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
+ *       class.
+ *   <li>slow call: a call that runs for longer than a time that the policy sets. It counts as slow
+ *       at that moment, even if it never ends.
+ *   <li>standalone: the client is set to work without any cluster, as in tests.
  * </ul>
  *
  * <p>See "When to report" in docs/internals/protocol.md.
  */
 public final class Recorder {
+  /** Less lost time than this never excuses a timeout. */
   private static final long LEAST_LOST_TIME = 10 * MILLI;
+
+  /** The shortest time between two alarms: see {@link #alarmAt}. */
   private static final long ALARM_GAP = 100 * MILLI;
 
-  /** Consecutive failures of this process that count for one rule. */
+  /**
+   * A <i>run</i>: the failures in a row of this process. Each class with a rule of its own has a
+   * separate run, and all other failures share one. A success ends all runs.
+   */
   static final class Run {
     long began;
     long failures;
+
+    /** How many of the failures were not sampled. */
     long unsampled;
   }
 
-  /** A number of calls with equal origin and permit. */
+  /**
+   * Calls that are counted together: one call, or many successes from the lane.
+   *
+   * @param origin the origin of all these calls
+   * @param permit the id of a probe's permit, or ""
+   * @param wasSlow whether the call has already been counted as slow
+   * @param count the number of calls
+   */
   private record Calls(Origin origin, String permit, boolean wasSlow, long count) {}
 
   public final Outcomes outcomes = new Outcomes();
+
+  /** The runs by the class of their rule. The key "" is for failures without such a rule. */
   final Map<String, Run> runs = new HashMap<>();
+
+  /** Whether the next success causes an early report, to tell that the failures have ended. */
   boolean reportNextSuccess;
 
   /**
-   * When the next report is due because the calls of this process reach the policy's failure rate.
-   * Such reports are at least 100 ms apart.
+   * When the next <i>alarm</i> is due. An alarm is a regular report that is sent before its time,
+   * because the calls of this process alone reach the policy's failure rate.
    */
   long alarmAt = NEVER;
 
   private final Gate gate;
+
+  /** The recent calls and failures of this process, which decide about an alarm. */
   private final RateWindow ownRate = new RateWindow();
 
-  /** A bit for each kind of report that was asked for since the last one. */
+  /**
+   * Which requests {@link #hurry} has made since the last report. Each combination of its two
+   * arguments has one bit.
+   */
   private int requests;
 
+  /** The earliest time for the next alarm. */
   private long quietUntil;
+
+  /** When a successful probe last closed the offline breaker. */
   private long recoveredAt = -NEVER;
 
   Recorder(Gate gate) {
     this.gate = gate;
   }
 
+  /** Returns the length of the longest run. */
   long failureCount() {
     long most = 0;
     for (Run run : runs.values()) {
@@ -111,8 +149,9 @@ public final class Recorder {
   }
 
   /**
-   * Returns the share of the successes that must take the lock instead of the lane, because they
-   * can cause a report or end a run.
+   * Returns the fraction of successes, from 0 to 1, that must take the lock instead of the lane. It
+   * is 1 while any success can cause a report or end a run. Otherwise only sampled successes need
+   * the lock.
    */
   double lockedShare() {
     Reporting report = gate.report;
@@ -130,7 +169,8 @@ public final class Recorder {
   void countLane() {
     long count = gate.lane.take();
     if (count > 0) {
-      // The successes are from after the last tick, and so perhaps from before a standstill.
+      // The lane keeps no times, so date the successes at the last tick of the client's timer. The
+      // present time would make successes from before a long stall look new.
       long time = Math.max(Math.min(gate.context.stalls.tickedAt, Clock.read()), recoveredAt);
       outcomes.expire(oldBefore(time));
       gate.offlineCalls.addSuccesses(count);
@@ -150,6 +190,7 @@ public final class Recorder {
     }
   }
 
+  /** Counts a running call as slow, unless it has ended or was counted as slow before. */
   public void onSlow(Ticket ticket, long now) {
     if (!(ticket.probe && wasInterrupted(ticket)) && ticket.becomeSlow()) {
       countSlow(ticket, now);
@@ -157,7 +198,13 @@ public final class Recorder {
   }
 
   /**
-   * Counts the end of a call, and returns its outcome. The call is sampled if {@code draw} is low.
+   * Counts the end of a call, and opens or closes the offline breaker if the call was its probe.
+   * Returns the outcome as it has counted, which can be "ignored" in place of the given one.
+   *
+   * @param countedSlow whether the call was counted as slow while it ran
+   * @param failure the description of the failure, or null if the call has not failed
+   * @param draw a random number from 0 to 1. The call is sampled if this is below the fraction to
+   *     sample
    */
   public Outcome end(
       Ticket ticket,
@@ -169,6 +216,7 @@ public final class Recorder {
     if (ticket.probe) {
       gate.probes.onEnd(ticket, outcome, !ticket.permit.isEmpty() && !countedSlow, now);
     }
+    // A probe is spoilt if the process had a long stall while it ran. It is then ignored.
     boolean spoilt = ticket.probe && wasInterrupted(ticket);
     boolean wasSlow = countedSlow || (!spoilt && ticket.isSlow(now));
     if (wasSlow && !countedSlow) {
@@ -195,6 +243,7 @@ public final class Recorder {
     } else if (!wasSlow) {
       gate.offlineCalls.onSuccess(ticket, now);
     }
+    // A permit gets only one outcome. For a slow probe, that was "slow".
     if (!wasSlow || ticket.permit.isEmpty()) {
       countResult(call, failure, draw, now);
     }
@@ -203,7 +252,8 @@ public final class Recorder {
       long until = breaker.inherited ? gate.own.retryAt(rules, now) : now + rules.open();
       breaker.open(failure.reason(), until);
     } else if (breaker != null && failure == null && breaker.period.equals(ticket.period)) {
-      // A success counts even if another probe has replaced this one.
+      // A probe that hangs is replaced by another one after 30 s. If the first one succeeds after
+      // all, it still closes the breaker.
       breaker.close();
       runs.clear();
       gate.suspended = false;
@@ -219,7 +269,10 @@ public final class Recorder {
     return Math.max(Math.max(recoveredAt, gate.context.stalls.resumedAt), now - age);
   }
 
-  /** Removes the outcomes for a report. */
+  /**
+   * Removes the waiting outcomes, and returns them as the items of a report. For an adaptive
+   * circuit, each item also gets the load: how many calls run, and how long they take.
+   */
   public List<Taken> take(boolean regular, long now) {
     requests = 0;
     outcomes.expire(oldBefore(now));
@@ -242,6 +295,7 @@ public final class Recorder {
     quietUntil = 0;
   }
 
+  /** Asks for the report of an alarm, if one is due. */
   void ringAlarm(long now) {
     if (now >= alarmAt) {
       alarmAt = NEVER;
@@ -250,20 +304,27 @@ public final class Recorder {
     }
   }
 
+  /**
+   * Describes a call for counting. After a long stall, a call without a permit gets generation 0.
+   */
   private Calls callOf(Ticket ticket, boolean wasSlow) {
     boolean old = ticket.permit.isEmpty() && wasInterrupted(ticket);
     return new Calls(old ? Origin.TOTALS : ticket.origin, ticket.permit, wasSlow, 1);
   }
 
   /**
-   * Returns whether the process has stood still during the call, which then says nothing about the
-   * dependency.
+   * Returns whether the process had a <i>long stall</i>, of 3 s or more, during the call. Such a
+   * call says nothing about the dependency. A standalone client does not apply this rule.
    */
   private boolean wasInterrupted(Ticket ticket) {
     return !gate.context.status.standalone && ticket.began < gate.context.stalls.resumedAt;
   }
 
-  /** Returns whether the policy ignores the failure, or it is a timeout that lost time explains. */
+  /**
+   * Returns whether a failure is ignored. That is so if the policy ignores its class. A timeout is
+   * also ignored if the wait for admission took over a tenth of the whole time, or the lost time
+   * over half.
+   */
   private boolean ignores(Ticket ticket, Cause failure, long now) {
     if (gate.view.ignores(failure.errorClass())) {
       return true;
@@ -284,6 +345,10 @@ public final class Recorder {
     }
   }
 
+  /**
+   * Counts successes or a failure. Also asks for an early report if the node wants one, and checks
+   * whether this process alone has now met a rule of the policy.
+   */
   private void countResult(Calls calls, @Nullable Cause failure, double draw, long now) {
     Reporting report = gate.report;
     Kind kind = failure == null ? Kind.SUCCESSES : Kind.FAILURES;
@@ -302,6 +367,8 @@ public final class Recorder {
     } else {
       gate.own.add(calls.count, true, gate.view.offline, now);
     }
+    // The rest is only for ordinary calls that can change the state: those of the current
+    // generation, and those that were admitted before the first view.
     boolean current = calls.origin.equals(gate.origin());
     if (!calls.permit.isEmpty() || !(current || calls.origin.generation() < 0)) {
       return;
@@ -335,8 +402,13 @@ public final class Recorder {
   }
 
   /**
-   * Adds a failure to its run. At the policy's limit, that opens the offline breaker if it decides,
-   * and otherwise begins a hold. If the failures came in a fast burst, all count as sampled.
+   * Adds a failure to its run, and acts if the run is now long enough to open the circuit. If the
+   * offline breaker decides, it opens. Otherwise the client reports at once and begins a hold,
+   * unless it is set to allow all calls without the cluster.
+   *
+   * <p>The cluster counts only sampled failures, so it could miss this run. If the failures came
+   * very fast, they therefore all count as sampled. The node says how fast: with 3 ms for each
+   * failure, a run of 5 must take at most 5 * 3 = 15 ms.
    */
   private void extendRun(Item item, Cause failure, boolean sampled, long now) {
     View view = gate.view;
@@ -369,14 +441,19 @@ public final class Recorder {
     }
   }
 
-  /** Adds outcomes to their item, and returns it. */
+  /**
+   * Adds outcomes to their item, and returns that item. Asks for a report after a probe, and after
+   * as many calls as the node allows between two regular reports.
+   */
   private Item record(Calls calls, Kind kind, @Nullable Cause failure, long now) {
     GateContext context = gate.context;
     Reporting report = gate.report;
     String cluster = calls.origin.cluster();
     long generation =
         cluster.isEmpty() || cluster.equals(context.clusterId) ? calls.origin.generation() : 0;
-    // Otherwise late calls between current ones would use up the items.
+    // Each change of the generation begins a new item, and only 128 items can wait. So calls of
+    // earlier generations all go into the item for the totals. The exceptions are a probe, and a
+    // failure with a time to retry.
     boolean late =
         generation == 0
             || (generation > 0
@@ -408,6 +485,7 @@ public final class Recorder {
     return item;
   }
 
+  /** Discards the waiting outcomes if the client is closed, because no report will follow. */
   private void dropIfClosed(long count) {
     if (gate.context.status.closed && !gate.context.status.standalone) {
       outcomes.take(gate.report, 0, false);
@@ -416,8 +494,12 @@ public final class Recorder {
   }
 
   /**
-   * Asks for an early report, unless an equal request waits. So a burst of failures takes the
-   * session's lock, which all circuits share, only once.
+   * Asks for a report before the next regular one is due, unless an equal request already waits.
+   * Each request takes a lock that all circuits share, so a burst of failures should make only one.
+   *
+   * @param canWait whether a busy node may delay the report for a moment
+   * @param regular whether the report counts as a regular one, from which the cluster computes
+   *     rates
    */
   private void hurry(boolean canWait, boolean regular) {
     int request = 1 << ((canWait ? 1 : 0) + (regular ? 2 : 0));

@@ -14,19 +14,21 @@ import org.jspecify.annotations.Nullable;
 
 /**
  * Creates a circuit in the cluster, with the policy that the program has declared. Needs the lock
- * of the circuit's {@link Gate}.
+ * of the circuit's {@link Gate}, the object that admits or rejects its calls.
  *
- * <p>The cluster counts the calls of a circuit only after a client has <i>registered</i> it, with
- * the policy that the program declares. Until then the circuit is <i>missing</i>. The cluster
- * removes idle circuits, so a later call can have to register the circuit again. A circuit that
- * somebody has <i>unregistered</i> on purpose must stay gone. For that, the client sends {@code
- * seen}: the <i>revision</i> (the position in the cluster's log) at which it last saw the circuit
- * exist.
+ * <p>The cluster counts the calls of a circuit only after a client has <i>registered</i> it. Until
+ * then the circuit is <i>missing</i>. The cluster removes idle circuits, so a later call can have
+ * to register the circuit again.
  *
- * <p>An existing circuit keeps its policy, unless the declared policy <i>follows the
- * deployment</i>. Then the policy of the newest process wins. For example, a rollout changes {@code
- * max_attempts} from 5 to 10. The first new process sets 10, and a process that started earlier
- * cannot set 5 again.
+ * <p>But a circuit that somebody has <i>unregistered</i> on purpose must stay gone. So the client
+ * tells the cluster when it last saw the circuit exist. If the circuit was unregistered after that,
+ * the cluster does not create it again. That moment is a <i>revision</i>, a number that rises with
+ * each change that the cluster stores.
+ *
+ * <p>An existing circuit normally keeps its policy, whatever a program declares. A program can
+ * instead ask that the policy <i>follows the deployment</i>. Then the policy of the process that
+ * has started last wins. For example, a rollout changes {@code max_attempts} from 5 to 10. The
+ * first new process sets 10, and a process that started earlier cannot set 5 again.
  *
  * <p>If a declared policy does not apply, the node's answer has a <i>note</i> that says why. The
  * client logs each kind of note once for a circuit.
@@ -34,10 +36,10 @@ import org.jspecify.annotations.Nullable;
  * <p>Terms:
  *
  * <ul>
- *   <li>view: what a node of the cluster tells this client about a circuit: whether to admit calls,
- *       and when to report them.
- *   <li>handle: the object through which the program uses a circuit. Several handles can share one
- *       gate.
+ *   <li>view: the message in which a node of the cluster tells this client whether to admit the
+ *       calls of a circuit, and when to report them.
+ *   <li>handle: the object through which the program uses a circuit. A program can make several for
+ *       one circuit.
  *   <li>standalone: the client is set to work without any cluster, as in tests.
  * </ul>
  *
@@ -47,8 +49,9 @@ public final class Registration {
   /**
    * What the program has said about a circuit when it has made a handle.
    *
-   * @param policy null if it has declared none
-   * @param followDeployment null for the setting of the client
+   * @param policy the declared policy, or null if there is none
+   * @param followDeployment whether the policy follows the deployment, or null to use the client's
+   *     setting
    * @param metadata the labels with which a missing circuit is registered
    */
   public record Declaration(
@@ -58,7 +61,10 @@ public final class Registration {
     }
   }
 
+  /** After the cluster has refused a registration, the client waits so long before the next one. */
   private static final long REFUSAL_PAUSE = 10 * SECOND;
+
+  /** The options of a policy that a standalone client can apply. It warns of all others. */
   private static final Set<String> LOCAL_OPTIONS =
       Set.of(
           "max_attempts", "expiry", "failure_rate_threshold", "minimum_calls", "window", "classes");
@@ -67,31 +73,45 @@ public final class Registration {
       " keeps the policy that this process declared first. The next process that starts can change it";
 
   private final Gate gate;
+
+  /** The kinds of notes that have been logged. */
   private final Set<String> noted = new HashSet<>();
+
   private volatile @Nullable Json policy;
   private Map<String, String> metadata = Map.of();
+
+  /** Whether the declared policy follows the deployment. */
   private volatile boolean follows;
 
-  /** Whether the cluster has answered a registration of this policy with {@code follow}. */
+  /**
+   * Whether the cluster has answered the request that this policy follows the deployment. Later
+   * registrations leave that request out.
+   */
   private volatile boolean hasFollowed;
 
   /**
-   * The first policy that this process has sent to follow the deployment. The cluster ignores a
-   * later one without a note, so the client itself warns of it.
+   * The first policy that this process has sent to follow the deployment. If the same process later
+   * declares another policy, the cluster ignores that one and sends no note. So the client itself
+   * logs a warning.
    */
   private @Nullable Json firstFollowed;
 
-  /** The revision of the last view in which the circuit existed. */
+  /** The revision of the last view in which the circuit existed, or 0 if there was none. */
   private long seen;
 
   /**
-   * Until this time, calls wait for the answer. It is 0 without a request, and {@code NEVER} until
-   * a call waits.
+   * Until when calls wait for the answer to the registration. It is 0 while no registration is
+   * under way. After a request it is {@code NEVER}, until the first waiting call sets the real
+   * time.
    */
   private long awaitUntil;
 
+  /** The earliest time for the next registration, after a refusal. */
   private long retryAt;
+
   private boolean unregistered;
+
+  /** Whether the previous view said that the circuit is missing. */
   private boolean wasMissing;
 
   Registration(Gate gate) {
@@ -102,7 +122,10 @@ public final class Registration {
     return requireNonNullElse(policy, Json.EMPTY);
   }
 
-  /** Returns whether the cluster lacks the declared policy. Needs no lock. */
+  /**
+   * Returns whether only this object has the declared policy, because the cluster has not got it.
+   * The client then keeps the gate, even if the circuit is idle. Needs no lock.
+   */
   public boolean hasOnlyCopy() {
     return policy != null
         && (gate.context.status.isAlone() || gate.view.isMissing() || (follows && !hasFollowed));
@@ -122,6 +145,8 @@ public final class Registration {
       follows = follow;
       hasFollowed = false;
       retryAt = 0;
+      // While the circuit is missing, the client takes its rules from the declared policy. So read
+      // the same view again with the new policy.
       if (gate.view.isMissing()) {
         gate.setView(gate.view.json, gate.view.receivedAt);
       }
@@ -159,7 +184,14 @@ public final class Registration {
     }
   }
 
-  /** Returns the circuit's entry in a request, which can ask for its registration. */
+  /**
+   * Returns the entry by which a request to a node asks for this circuit's view.
+   *
+   * @param withTag whether to send the <i>tag</i>, the node's fingerprint of the view that the
+   *     client has. The node then leaves the view out if it has not changed
+   * @param registers whether the entry also registers the circuit. It does not after a recent
+   *     refusal, or if the circuit was unregistered
+   */
   public Json wanted(boolean withTag, boolean registers) {
     Json wanted = Json.of("name", Json.of(gate.name), "seen", seen);
     wanted.put("tag", withTag && !gate.view.isMissing() ? gate.tag : null);
@@ -177,6 +209,7 @@ public final class Registration {
     unregistered = false;
   }
 
+  /** Notes a new view. {@code removed} is true if somebody has unregistered the circuit. */
   void onView(long revision, boolean removed) {
     boolean missing = gate.view.isMissing();
     hasFollowed = hasFollowed && !missing;
@@ -189,18 +222,20 @@ public final class Registration {
       retryAt = 0;
       awaitUntil = 0;
     }
-    // The process that has restored the circuit can be older than this one.
+    // The circuit exists again, but an older process may have registered it with an older policy.
+    // So send the policy of this process again.
     if (wasMissing && !missing && follows && !hasFollowed) {
       gate.context.uplink.register(gate);
     }
     wasMissing = missing;
-    // A view can come before the first handle, whose policy the registration must have.
+    // A view can arrive before the program has made a handle. Register only after that, or the
+    // circuit would be created without the program's policy.
     if (missing && seen == 0 && gate.declared) {
       request(Clock.read());
     }
   }
 
-  /** Notes that the cluster has answered a policy that follows the deployment. */
+  /** Notes that the cluster has answered the request that {@code sent} follows the deployment. */
   public void onFollowed(Json sent) {
     hasFollowed = hasFollowed || sent.equals(policy());
     if (firstFollowed == null || noted.contains("refused")) {
@@ -210,9 +245,11 @@ public final class Registration {
     }
   }
 
-  /** Returns whether the log needs a note of this kind. */
+  /** Returns whether to log a note of this kind. That is true at most once for each kind. */
   public boolean takeNote(String kind) {
-    // Only the first registration has `follow`, so the note `kept` for a later one says nothing.
+    // The note `kept` says that an existing circuit has kept its policy. Only the first
+    // registration asks to follow the deployment, so later ones can get this note although nothing
+    // is wrong.
     return !(follows && kind.equals("kept")) && noted.add(kind);
   }
 
@@ -221,6 +258,7 @@ public final class Registration {
     awaitUntil = 0;
   }
 
+  /** Begins anew, because the cluster was replaced, as by a restore from a backup. */
   void onNewCluster() {
     insist();
     hasFollowed = false;

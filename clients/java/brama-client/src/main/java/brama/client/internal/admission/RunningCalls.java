@@ -15,21 +15,29 @@ import org.jspecify.annotations.Nullable;
  * <p>A policy can count a call as <i>slow</i> if it runs for longer than a given time. A dependency
  * that hangs ends no call, so the client cannot wait for the end. For example, with a time of 2 s,
  * a call that hangs for a minute must count after 2 s. So the client looks through these calls ten
- * times a second. Each call is a {@link Ticket}.
+ * times a second. A {@link Ticket} is the object that stands for one running call.
  *
- * <p>Adding and removing a call must be cheap with many threads. A thread mostly has one call at a
- * time, so its hash chooses one of 32 cells, each in a cache line of its own. Only a call whose
- * cell is taken goes into a concurrent set.
+ * <p>Adding and removing a call must be cheap with many threads. So calls are stored in an array
+ * with 32 <i>cells</i>, and the hash of the calling thread chooses the cell. A thread mostly runs
+ * one call at a time, so its cell is mostly free. Only a call whose cell is taken goes into a
+ * concurrent set, which is slower.
  */
 public final class RunningCalls {
+  /** The value of a ticket's field {@code cell} if the call was never added. */
   static final int NONE = -1;
 
+  /** The value of a ticket's field {@code cell} if the call went into {@link #others}. */
   private static final int IN_MAP = -2;
+
   private static final int CELLS = 32;
+
+  /** Cells lie so many elements apart, so that each has a cache line of its own. */
   private static final int SPACING = 16;
 
+  /** The array of cells. It is made at the first call, because many circuits never need it. */
   private final AtomicReference<@Nullable AtomicReferenceArray<@Nullable Ticket>> cells =
       new AtomicReference<>();
+
   private final Set<Ticket> others = ConcurrentHashMap.newKeySet();
 
   public void add(Ticket ticket) {
@@ -46,7 +54,10 @@ public final class RunningCalls {
     }
   }
 
-  /** Only the end of a call removes it from a cell, so that nothing else writes there. */
+  /**
+   * Removes a call that has ended. Nothing else empties a cell, and no other call takes a full one.
+   * So this needs no compare-and-set.
+   */
   void remove(Ticket ticket) {
     if (ticket.cell >= 0) {
       requireNonNull(cells.get()).setRelease(ticket.cell, null);
@@ -56,7 +67,8 @@ public final class RunningCalls {
   }
 
   /**
-   * Calls {@code action} for each call that is slow now. The action can get the same call again.
+   * Runs {@code action} for each call that is slow now. A call in a cell stays there until it ends,
+   * so the action can get the same call again at the next run.
    */
   void forSlow(long now, Consumer<Ticket> action) {
     var array = cells.get();

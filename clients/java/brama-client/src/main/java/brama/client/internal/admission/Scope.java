@@ -7,25 +7,28 @@ import org.jspecify.annotations.Nullable;
  * Tells which guarded calls surround the code that runs on a thread.
  *
  * <p>Guarded calls can be nested, as when a guarded method uses a guarded HTTP client of the same
- * circuit. If the circuit admits only one call at a time, the <i>inner call</i> would be rejected,
- * and the outer call could never succeed. So the inner call shares the outer call's permit or slot.
- * To find the outer call, its work runs in a <i>scope</i>. The scopes of a thread form a chain in a
- * thread-local variable, which new threads inherit.
+ * circuit. A circuit sometimes admits only one call at a time: while it is half-open, or in an
+ * overload. It would then reject the <i>inner call</i>, and the <i>outer call</i> could never
+ * succeed. So the inner call passes on the admission of its outer call.
+ *
+ * <p>For that, the client must find the outer call. So the work of that call runs in a
+ * <i>scope</i>, an object of this class in a thread-local variable. Each scope points to the scope
+ * around it, and new threads inherit this chain. A scope is <i>open</i> while its call runs.
+ *
+ * <p>Asynchronous adapters need one more rule. Such an adapter <i>detaches</i> a call: it gives up
+ * the ticket while the work goes on. Later it tells the end of that work, as a <i>past call</i>. In
+ * between, the scope stays open, but only on the thread that has made it.
  *
  * <p>Terms:
  *
  * <ul>
- *   <li>gate: all that this process knows about one circuit. It admits or rejects that circuit's
- *       calls.
- *   <li>ticket: an admitted call, with what is needed to count its end.
+ *   <li>gate: the object that has all that this process knows about one circuit. It admits or
+ *       rejects that circuit's calls.
+ *   <li>ticket: the object that stands for an admitted call until the call ends.
  *   <li>probe: a real call that tests whether the dependency is back, while the circuit is
  *       half-open.
- *   <li>permit: the cluster's permission for one probe.
- *   <li>slot: one of the running calls that the limit of an adaptive circuit allows.
- *   <li>past call: a call that an adapter, such as that for Resilience4j, reports only after its
- *       end.
- *   <li>detached call: a call whose ticket was given up while its work goes on. It keeps its slot
- *       until its end is reported as a past call.
+ *   <li>overdue sibling: a call that began together with a probe, and has waited too long for that
+ *       probe's end. A few such calls are admitted beside the probe.
  * </ul>
  */
 public final class Scope {
@@ -37,8 +40,9 @@ public final class Scope {
   private final Thread thread = Thread.currentThread();
 
   /**
-   * The detached calls whose end {@link #thread} has not seen: that of the ticket, and then those
-   * inside it. No other thread uses this.
+   * How many detached calls keep this scope open. The scope's own call is the first of them, and
+   * calls inside it can follow. Each past call on {@link #thread} takes one off. No other thread
+   * uses this field.
    */
   private int detached;
 
@@ -47,6 +51,7 @@ public final class Scope {
     this.around = around;
   }
 
+  /** Runs {@code work} in a new scope of the ticket's call. */
   static <T extends @Nullable Object, E extends Throwable> T run(
       Ticket ticket, Circuit.Work<T, E> work) throws E {
     Scope before = CURRENT.get();
@@ -66,12 +71,13 @@ public final class Scope {
     return find(gate) != null;
   }
 
-  /** Returns the innermost call of the gate around the caller. */
+  /** Returns the innermost call of the gate's circuit that surrounds the current code, or null. */
   public static @Nullable Ticket outerCall(Gate gate) {
     Scope scope = find(gate);
     return scope == null ? null : scope.ticket;
   }
 
+  /** Returns whether the current code runs inside a probe, or inside an overdue sibling. */
   static boolean isInsideProbe(Gate gate) {
     Scope scope = find(gate);
     return scope != null
@@ -80,8 +86,9 @@ public final class Scope {
   }
 
   /**
-   * Keeps the scope open although its ticket is given up. An operator of Reactor detaches its call,
-   * and only then subscribes to the work, on the same thread.
+   * Keeps the scope open although its ticket is given up. The adapter's operator for Reactor needs
+   * that: it detaches its call, and only then subscribes to the work, on the same thread. The inner
+   * calls begin with that subscription.
    */
   static void onDetach(Ticket ticket) {
     Scope scope = find(ticket.gate);
@@ -110,6 +117,7 @@ public final class Scope {
     return ticket.isRunning() || (isOwn() && detached > 0);
   }
 
+  /** Returns whether the current thread has made this scope, and has not merely inherited it. */
   private boolean isOwn() {
     return thread.equals(Thread.currentThread());
   }

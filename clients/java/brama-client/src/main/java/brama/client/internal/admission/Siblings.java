@@ -8,26 +8,28 @@ import org.jspecify.annotations.Nullable;
  * Learns from cancelled probes whether the calls beside a probe must wait.
  *
  * <p>A half-open circuit admits one call as a <i>probe</i> of its dependency, and rejects the
- * others. A call that begins together with the probe, before that is 100 ms old, is its
+ * others. A call that begins beside the probe, before the probe is 100 ms old, is its
  * <i>sibling</i>. Some programs start several calls as a group, and cancel all of them at the first
  * error. There, the rejection of a sibling cancels the probe, so the circuit would never close. The
  * cure is that siblings wait for the probe's end, instead of being rejected.
  *
- * <p>Waiting delays calls, so the client first needs evidence. A busy process always rejects some
- * sibling, so a cancelled probe alone shows little:
+ * <p>Waiting delays calls, so the client first needs evidence that the program is of that kind. A
+ * cancelled probe with a rejected sibling is not enough: a busy process rejects a sibling of nearly
+ * every probe, and the cancellation can have another cause. So the client uses these rules:
  *
  * <ul>
- *   <li>A probe is cancelled within 250 ms after the rejection of a sibling. The client
- *       <i>blames</i> that rejection, and the siblings of the next probes wait.
- *   <li>A probe with a rejected sibling is cancelled later, say after 2 s. That counts as one
- *       <i>late round</i>. Probes that run at the same time are one round.
+ *   <li>If a probe is cancelled within 250 ms after the rejection of a sibling, the client
+ *       <i>blames</i> that rejection. The siblings of the next probes wait.
+ *   <li>If the probe is cancelled later than that, say after 2 s, the client only counts one
+ *       <i>late round</i>. Probes that run at the same time count as one round together.
  *   <li>After 3 late rounds, the siblings of one probe wait, as a <i>trial</i>. If that probe
  *       succeeds, the siblings of the next probes wait too.
  * </ul>
  *
- * <p>A probe can hang, so a sibling that has waited too long is <i>overdue</i>. Up to 8 of those
- * pass beside one probe, without the cluster's <i>permit</i> that a probe needs. Times are in
- * nanoseconds. One lock of the caller guards this object and its probes.
+ * <p>A probe can hang, so a sibling that has waited too long is <i>overdue</i>. Rejecting it would
+ * still cancel the probe. So up to 8 overdue siblings of a probe are admitted.
+ *
+ * <p>Times are in nanoseconds. This class has no lock, and relies on the lock of its circuit.
  *
  * <p>See "Probes" in docs/internals/protocol.md.
  */
@@ -35,27 +37,31 @@ public final class Siblings {
   /** A call that begins before a probe is this old is its sibling. */
   public static final long SIBLING_AGE = MILLISECONDS.toNanos(100);
 
-  /** So many overdue siblings of a probe pass without a permit. */
+  /** So many overdue siblings of one probe are admitted. */
   private static final int MAX_PASSED = 8;
 
   private static final long BLAME_WITHIN = MILLISECONDS.toNanos(250);
   private static final int MAX_LATE_ROUNDS = 3;
 
-  /** The outage in which the siblings of all probes wait. */
+  /** The marker of the outage in which the siblings of all probes wait, or null. */
   private @Nullable Object waitIn;
 
   private int lateRounds;
 
-  /** Probes that run at the same time have begun with the same number. */
+  /**
+   * The number of the current round. Each probe remembers it at its start. The first late
+   * cancellation raises it, so the other probes of that round are not counted again.
+   */
   private long round;
 
   /**
-   * Returns the siblings of a probe that begins now.
+   * Notes that a probe begins, and returns the object that decides about its siblings.
    *
-   * @param outage identifies the current outage. After a blamed rejection, siblings wait for as
-   *     long as later probes pass an equal value
-   * @param hasWaited whether the probe has waited for another one. Its caller's time is then almost
-   *     over, so an early cancellation shows nothing
+   * @param outage a marker of the current outage. Once siblings must wait, they do so for all
+   *     probes that are given an equal marker
+   * @param hasWaited whether this call has first waited as the sibling of another probe. It may
+   *     then be cancelled soon only because its own time is nearly over, so no rejection is blamed
+   *     for that
    */
   public OfProbe onProbe(Object outage, boolean hasWaited) {
     boolean isTrial = lateRounds >= MAX_LATE_ROUNDS;
@@ -75,13 +81,20 @@ public final class Siblings {
     private final long ownRound = round;
     private final Object outage;
 
-    /** Whether the siblings wait because of late rounds. */
+    /** Whether this probe is a trial, whose siblings wait because of 3 late rounds. */
     private final boolean isTrial;
 
+    /** Whether a rejection can be blamed if this probe is cancelled. */
     private final boolean canBeBlamed;
+
+    /** When the first sibling was rejected, or null. */
     private @Nullable Long rejectedAt;
+
     private long blameWithin = BLAME_WITHIN;
+
+    /** How many overdue siblings have been admitted. */
     private int passed;
+
     private boolean probeHasEnded;
     private boolean blamed;
 
@@ -104,16 +117,18 @@ public final class Siblings {
     }
 
     /**
-     * Notes how long the probe has waited for its permit. Its caller's time limit is nearer by that
-     * time, so a cancellation must follow a rejection more closely.
+     * Notes how long the probe has waited for the cluster's permission to run, its <i>permit</i>.
+     * The caller's timeout has run during that wait, so it cancels the probe that much sooner. That
+     * must not look like the effect of a rejection. So the wait is deducted from the 250 ms: after
+     * a wait of 100 ms, a rejection is blamed only within 150 ms.
      */
     public void onPermit(long waited) {
       blameWithin = BLAME_WITHIN - waited;
     }
 
     /**
-     * Notes the rejection of a sibling that has not waited for a probe. Only the first one counts,
-     * because a group cancels at its first error, and a busy process always has later ones.
+     * Notes the rejection of a sibling. Only the first one counts, because a group cancels at its
+     * first error. A later one could be just before the cancellation by chance.
      */
     public void onRejected(long now) {
       if (rejectedAt == null) {
@@ -122,8 +137,12 @@ public final class Siblings {
     }
 
     /**
-     * Notes a cancellation, and returns whether a rejection is blamed for it. That holds for at
-     * most one round of an outage, so callers with a short time limit cannot excuse each probe.
+     * Notes that the probe was cancelled, and returns whether a rejection is blamed for that.
+     *
+     * <p>Some adapters count a cancelled call as a failure, but not if a rejection is blamed.
+     * Probes that begin after the first blame of an outage get no such excuse. Otherwise a short
+     * timeout could cancel each probe of a dependency that hangs, and none would count as a
+     * failure.
      */
     public boolean onProbeCancelled(long now) {
       if (probeHasEnded) {

@@ -20,37 +20,52 @@ import java.util.concurrent.atomic.AtomicIntegerFieldUpdater;
 import org.jspecify.annotations.Nullable;
 
 /**
- * An admitted call, with what the circuit's {@link Gate} must remember to count its end.
+ * An admitted call, with all that is needed to count its end. The program ends the call through the
+ * methods of {@link Call}. Only the first end counts, and {@link #count} does that work.
  *
- * <p>The circuit can change while a call runs. For example, a call is admitted in generation 7,
- * hangs through a whole outage, and fails in generation 10. Its ticket still says 7, so the failure
- * cannot open the circuit again. The program ends the call through the methods of {@link Call}.
- * Only the first end counts, and {@link #count} does that work.
+ * <p>The circuit can change while a call runs, and a late outcome must not change its new state. So
+ * the ticket remembers the circuit's <i>generation</i>, a number that the cluster raises at each
+ * change of the state. For example, a call is admitted in generation 7. It hangs while the circuit
+ * opens (8), becomes half-open (9) and closes (10), and then it fails. Its ticket still says 7, so
+ * the failure cannot open the circuit again.
  *
  * <p>Terms:
  *
  * <ul>
- *   <li>generation: a number that the cluster raises when a circuit changes its state or stops the
- *       fleet. A call belongs to the generation that has admitted it.
- *   <li>origin: the cluster and the generation of the view that has admitted a call.
+ *   <li>gate: the object that has all that this process knows about one circuit. It admits or
+ *       rejects that circuit's calls.
+ *   <li>origin: the id of the cluster and the generation at the time when a call was admitted.
  *   <li>probe: a real call that tests whether the dependency is back, while the circuit is
  *       half-open.
  *   <li>permit: the cluster's permission for one probe.
+ *   <li>sibling: a call of the same circuit that begins beside a probe, before that probe is 100 ms
+ *       old. It can have to wait for the probe's end.
  *   <li>overdue sibling: a call that began together with a probe, and has waited too long for that
- *       probe's end.
- *   <li>slot: one of the running calls that the limit of an adaptive circuit allows.
- *   <li>inner call: a call that begins inside another call of the same circuit, its outer call.
- *   <li>lane: the fast path on which the calls of a healthy circuit take no lock.
- *   <li>past call: a call that an adapter, such as that for Resilience4j, reports only after its
- *       end.
+ *       probe's end. A few such calls are admitted beside the probe.
+ *   <li>slot: the place of one running call. In an overload, the cluster limits how many slots each
+ *       client has.
+ *   <li>inner call: a call that begins inside another call of the same circuit, which is its
+ *       <i>outer call</i>.
+ *   <li>stop: an adaptive circuit rejects nearly all calls of the fleet without opening, because
+ *       its dependency is down.
+ *   <li>slow call: a call that runs for longer than a time that the policy sets. It counts as slow
+ *       at that moment, even if it never ends.
+ *   <li>lane: the fast path on which the calls of a healthy circuit are admitted and counted
+ *       without a lock. It is <i>open</i> while calls may use it.
+ *   <li>past call: a call of which the client learns only after its end, with its duration. The
+ *       adapter for Resilience4j counts calls in this way.
  *   <li>stall: a time in which this process did not run, as in a long garbage collection.
  * </ul>
  */
 public final class Ticket implements Call {
+  // The values of `phase`. SLOW is a call that still runs, and has been counted as slow.
   private static final int RUNNING = 0;
   private static final int SLOW = 1;
   private static final int ENDED = 2;
+
+  /** After so many failed inner calls, a call no longer shares its slot. */
   private static final int MAX_INNER_FAILURES = 3;
+
   private static final AtomicIntegerFieldUpdater<Ticket> PHASE =
       AtomicIntegerFieldUpdater.newUpdater(Ticket.class, "phase");
 
@@ -58,16 +73,17 @@ public final class Ticket implements Call {
   final Origin origin;
   public final long began;
 
-  /** The time after which the call is slow, or 0. */
+  /** The duration after which the call is slow, or 0 if the policy counts no slow calls. */
   public final long slow;
 
-  // `Decide` sets these fields before the caller gets the ticket.
+  // `Decide` sets the next fields before the program gets the ticket. `permit` is the id of the
+  // call's permit, or "" without one.
   public String permit = "";
   public boolean probe;
 
   /**
-   * Whether the call has passed as an overdue sibling. Its inner calls then pass too, since their
-   * rejection would cancel the probe.
+   * Whether the call was admitted as an overdue sibling. Its inner calls then pass too. Their
+   * rejection would make this call fail, and the program would then cancel the probe beside it.
    */
   boolean overdue;
 
@@ -81,12 +97,13 @@ public final class Ticket implements Call {
   public @Nullable Ticket slotOwner;
 
   /**
-   * Whether this is a past call that ends outside any call. It can have begun inside one, on
-   * another thread.
+   * Whether this is a past call whose end was told on a thread that runs no call of this circuit.
+   * It may still be an inner call whose outer call runs on another thread.
    */
   public boolean isStray;
 
-  // Only probes use these fields.
+  // Only probes use the next fields. `period` is a marker of the half-open period in which the
+  // probe began, and `acquirer` is the thread that has begun the probe.
   @Nullable Object period;
   public volatile @Nullable Thread acquirer;
 
@@ -95,9 +112,13 @@ public final class Ticket implements Call {
 
   public boolean cancelled;
 
-  /** The call's cell among the {@link RunningCalls}. An int would enlarge each ticket. */
+  /**
+   * Where {@link RunningCalls} stores this call, to see when it becomes slow. The type is short
+   * because an int would enlarge each ticket.
+   */
   short cell = RunningCalls.NONE;
 
+  /** Has the program's rules for which errors and results count as failures. */
   private final Handle handle;
 
   /** The duration that the program has stated with {@link #took}, or -1. */
@@ -106,8 +127,9 @@ public final class Ticket implements Call {
   private volatile int phase;
 
   /**
-   * The failures of inner calls. Needs the gate's lock. A call on the lane can read an old count,
-   * which is harmless, because the lane is open only while all calls pass.
+   * How many inner calls have failed. Writing needs the gate's lock. A call on the lane reads this
+   * without the lock, and can get an old count. That is harmless, because the lane is open only
+   * while all calls pass.
    */
   private byte innerFailures;
 
@@ -128,9 +150,13 @@ public final class Ticket implements Call {
   }
 
   /**
-   * Returns whether inner calls share this call's slot. A call that lasts for hours must not exempt
-   * them for so long. So the sharing ends with the generation, after 3 failed inner calls, or after
-   * one while the circuit has stopped the fleet. A probe always shares.
+   * Returns whether an inner call may use this call's slot, and so pass without a check. Otherwise
+   * an outer call could take the only slot, and then fail for lack of a second one.
+   *
+   * <p>But an outer call can last for hours, and must not turn the guard off for so long. So the
+   * sharing ends when the generation changes, or after 3 failed inner calls. During a stop, one
+   * failure ends it, even that of a call that only may be an inner one ({@link #isStray}). A probe
+   * always shares its slot.
    */
   boolean sharesSlot() {
     boolean works =
@@ -164,6 +190,11 @@ public final class Ticket implements Call {
         && duration(now) - gate.context.stalls.stalledSince(began) >= slow;
   }
 
+  /**
+   * Returns whom an error is about. If another call has succeeded while this one ran, the
+   * dependency works. A timeout while waiting for a pool's connection is then the caller's own
+   * trouble.
+   */
   private FailureKind kindOf(Throwable error) {
     return FailureKind.of(error, gate.succeededAt > began);
   }
@@ -187,7 +218,8 @@ public final class Ticket implements Call {
   @Override
   public <T extends @Nullable Object, E extends Throwable> T inside(Circuit.Work<T, E> work)
       throws E {
-    // A shared slot is not passed on, so that it ends with the call that owns it.
+    // The scope lets inner calls find this call. A call that only borrows a slot gets no scope, so
+    // that it cannot lend the slot on after its owner has ended.
     return probe || overdue || hasOwnSlot() ? Scope.run(this, work) : work.call();
   }
 
@@ -246,7 +278,9 @@ public final class Ticket implements Call {
     if (!isRunning()) {
       return Outcome.IGNORED;
     } else if (sawRejection && Thread.currentThread().equals(acquirer)) {
-      gate.probes.widen(); // The rejection of an inner call has left the `try` of this one.
+      // The probe's thread has thrown a rejection, and now leaves the probe's `try` block. So an
+      // inner call was rejected. From now on, all calls pass while a probe runs.
+      gate.probes.widen();
     }
     cancelled = true;
     Cause failure = handle.classifier().dropped(duration(Clock.read()));
@@ -285,7 +319,10 @@ public final class Ticket implements Call {
     end(failure == null ? Outcome.SUCCESS : Outcome.FAILURE, failure);
   }
 
-  /** Warns if the failures of such a result do not count. */
+  /**
+   * Logs a warning if the result can hide a failure that the client does not see, as unfinished
+   * work or an HTTP response can.
+   */
   public void noteIfUnseen(@Nullable Object result, Results kind) {
     handle.classifier().noteIfUnseen(gate.name, result, kind);
   }
@@ -297,6 +334,8 @@ public final class Ticket implements Call {
     if (kind == FailureKind.CANCELLED) {
       return cancel();
     } else if (kind == FailureKind.CALLER) {
+      // The probe has failed because its own inner call was rejected. From now on, all calls pass
+      // while a probe runs.
       if (isRejectedInside(error)) {
         gate.probes.widen();
       }
@@ -325,14 +364,17 @@ public final class Ticket implements Call {
     return counted == null ? Outcome.IGNORED : counted;
   }
 
-  /** Runs the hook, unless the outcome is null. */
+  /** Tells the outcome to the program's hook {@code onCall}, unless the outcome is null. */
   public void tell(@Nullable Outcome outcome) {
     if (outcome != null && gate.context.settings.onCall != null) {
       gate.tell(outcome, duration(Clock.read()));
     }
   }
 
-  /** Ends the call without running code of the program. Returns null if it had ended. */
+  /**
+   * Ends the call and counts it, without running code of the program. Returns the outcome as it has
+   * counted, or null if the call had already ended.
+   */
   public @Nullable Outcome count(Outcome outcome, @Nullable Cause failure) {
     int was = PHASE.getAndSet(this, ENDED);
     if (was == ENDED) {
@@ -341,7 +383,10 @@ public final class Ticket implements Call {
     gate.running.remove(this);
     gate.load.end(this, outcome, failure);
     Stalls stalls = gate.context.stalls;
+    // A plain success is counted on the lane, if that is open. All other ends take the gate's lock.
     Lane.Open lane = gate.lane.open;
+    // A low random number chooses the call to be reported at once. If the node wants no success at
+    // once, the constant 1 avoids drawing a number.
     double draw =
         lane != null && lane.share() == 0 && outcome == Outcome.SUCCESS
             ? 1
@@ -352,9 +397,11 @@ public final class Ticket implements Call {
         && lane != null
         && lane.takes(origin, draw)
         && began >= stalls.resumedAt
-        // The last tick often shows that the call was fast, which saves reading the clock.
+        // The last tick of the client's timer often shows that the call was fast. That avoids
+        // reading the clock.
         && (slow == 0 || duration(stalls.tickedAt + Stalls.LATE) < slow || !isSlow(stalls.now()))) {
-      // This path reads no clock, and the threads write to the shared field once in a millisecond.
+      // Estimate the time of the success without reading the clock. All threads share
+      // `succeededAt`, so write it only if it advances by more than a millisecond.
       long earliest = Math.max(began, stalls.tickedAt < Clock.NEVER ? stalls.tickedAt : 0);
       if (earliest - gate.succeededAt > Clock.MILLI) {
         gate.succeededAt = earliest;

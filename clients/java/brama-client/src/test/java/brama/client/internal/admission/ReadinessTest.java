@@ -23,8 +23,35 @@ import java.util.function.UnaryOperator;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
-/** Gives a gate its views and its time. All times are milliseconds. */
+/**
+ * Tests how long a consumer of a queue is told to pause before its next call.
+ *
+ * <p>A circuit is <i>ready</i> if a call is worth trying now. An open circuit is ready when its
+ * open period ends. In a <i>stop</i>, an adaptive circuit rejects nearly all calls because its
+ * dependency is down, but admits a few. So it is ready until it rejects a call. That rejection
+ * begins a pause, the <i>backoff</i>: the rejection's time to retry, but at least 500 ms and at
+ * most 5,000 ms.
+ *
+ * <p>The <i>stage</i> sums this up. It is {@code PAUSED} during a pause, {@code TRYING} if the
+ * circuit is ready but will probably reject the call, and else {@code READY}.
+ *
+ * <p>The tests need no cluster and do not sleep. They hand views to one gate, and set its time.
+ * Plain numbers in the tests are milliseconds. The fields with times are in nanoseconds.
+ *
+ * <p>Terms:
+ *
+ * <ul>
+ *   <li>gate: the object that has all that this process knows about one circuit. It admits or
+ *       rejects that circuit's calls.
+ *   <li>view: the message in which a node of the cluster tells this client whether to admit the
+ *       calls of a circuit, and when to report them.
+ *   <li>generation: a number that the cluster raises each time a circuit changes its state, or
+ *       begins to reject nearly all calls because its dependency is down. Only calls that were
+ *       admitted in the current generation can change the state.
+ * </ul>
+ */
 class ReadinessTest {
+  // The fields of four views. FORCED is a circuit that an operator has opened without an end.
   private static final String CLOSED = "'admit': 'all'";
   private static final String OPEN = "'admit': 'none', 'state': 'open', 'retry_after_ms': 60000";
   private static final String HALF_OPEN = "'admit': 'ask', 'state': 'half_open'";
@@ -35,10 +62,14 @@ class ReadinessTest {
   private Gate gate;
   private long now;
 
-  /** Notes what the gate asks for. */
+  /** Stands in for the part of the client that talks to the cluster. Notes the gate's requests. */
   private static final class Session implements Uplink, ViewSource {
     final List<String> requests = new ArrayList<>();
+
+    /** From this time on, the client is <i>offline</i>: it decides without the cluster. */
     long offlineAt = NEVER;
+
+    /** Until this time, the view counts as out of date, and a call would wait for a new one. */
     long awaitUntil;
 
     @Override
@@ -104,16 +135,19 @@ class ReadinessTest {
   @Test
   void anOpenViewPausesUntilTheNextView() {
     view(1, OPEN);
+    // The pause is the rest of the 60 s. After them, it is 500 ms until a new view arrives.
     assertEquals(List.of(60_000L, 1L, 500L, 500L), readyInAt(0, 59_999, 60_000, 90_000));
     view(2, HALF_OPEN);
     assertEquals(0, readyIn());
     view(3, FORCED);
+    // A pause without an end is given as 5 s, after which the consumer asks again.
     assertEquals(5000, readyIn());
     assertEquals(List.of(), session.requests);
   }
 
   @Test
   void theBackoffOfAStopHasBounds() {
+    // Each pair has a rejection's time to retry, and the backoff that results.
     for (long[] pair : new long[][] {{10, 500}, {3000, 3000}, {60_000, 5000}}) {
       view(1, shedding(true, pair[0]));
       assertEquals(Stage.TRYING, stage());
@@ -125,6 +159,7 @@ class ReadinessTest {
     }
   }
 
+  /** A new view of the same stop keeps the backoff. The stop's end or a new generation ends it. */
   @Test
   void aBackoffEndsOnlyWithItsCause() {
     view(1, shedding(true, 3000));
@@ -139,6 +174,7 @@ class ReadinessTest {
     assertEquals(0, readyIn());
   }
 
+  /** In an overload, a circuit limits calls but serves many. A rejection then begins no pause. */
   @Test
   void aLimitIsNoPause() {
     view(1, shedding(false, 3000));
@@ -152,8 +188,10 @@ class ReadinessTest {
     assertEquals(0, readyIn());
     view(1, OPEN);
     session.awaitUntil = 1000 * MILLI;
+    // Until 1 s, a call would wait for a new view. Then the old one applies: 60 - 1 = 59 s.
     assertEquals(List.of(0L, 59_000L), readyInAt(999, 1000));
     session.offlineAt = now;
+    // An offline client that is set to reject all calls pauses for 1 s at a time.
     assertEquals(1000, readyIn());
     assertEquals(List.of(), session.requests);
   }
@@ -163,9 +201,15 @@ class ReadinessTest {
     start(builder -> builder.onUnreachable(Unreachable.ALLOW));
     view(1, OPEN);
     session.offlineAt = 3000 * MILLI;
+    // The open view applies until the client goes offline at 3 s: 60,000 - 2,999 = 57,001 ms.
     assertEquals(List.of(57_001L, 0L), readyInAt(2999, 3000));
   }
 
+  /**
+   * A stream is the connection on which a node sends new views by itself. Without one, only a call
+   * fetches a new view. So even an open circuit is ready until it rejects a call, and then has a
+   * backoff.
+   */
   @Test
   void withoutAStreamOnlyARejectionBeginsAPause() {
     start(builder -> builder.stream(false));
@@ -181,6 +225,7 @@ class ReadinessTest {
     assertEquals(Stage.TRYING, stage());
   }
 
+  /** A waiter is a consumer that sleeps through a pause, and has left a callback to wake it. */
   @Test
   void aWaiterIsWokenOnlyIfThePauseEndsSooner() {
     var wakes = new AtomicInteger();
@@ -207,11 +252,16 @@ class ReadinessTest {
     }
   }
 
+  /**
+   * Returns the fields of a view in which an adaptive circuit rejects each call without opening.
+   * That is a stop if {@code down} is true, and else an overload.
+   */
   private static String shedding(boolean down, long retryAfter) {
     return "'admit': 'all', 'shedding': {'share': 0}, 'rejection': {'down': %s, 'retry_after_ms': %d}"
         .formatted(down, retryAfter);
   }
 
+  /** Hands the gate a view with these fields, at the present time. */
   private void view(long generation, String fields) {
     Json view =
         Json.parse(("{'generation': " + generation + ", " + fields + "}").replace('\'', '"'));
@@ -223,6 +273,7 @@ class ReadinessTest {
         });
   }
 
+  /** Makes a call that cannot wait, and checks that it is rejected. */
   private void reject() {
     var caller = new Caller(null, now, 0, NEVER, null);
     assertInstanceOf(Rejection.class, gate.get(now, () -> Decide.decide(gate, caller, now)));
@@ -236,6 +287,7 @@ class ReadinessTest {
     return gate.get(now, () -> gate.readiness.stage(now));
   }
 
+  /** Sets the time to each of these values in turn, and returns the pause at each. */
   private List<Long> readyInAt(long... times) {
     var pauses = new ArrayList<Long>();
     for (long time : times) {

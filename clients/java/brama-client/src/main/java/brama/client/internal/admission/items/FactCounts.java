@@ -14,23 +14,28 @@ import org.jspecify.annotations.Nullable;
  * <p>An <i>item</i> is the part of a report that has outcomes of one circuit. The <i>facts</i> of a
  * failure are what the client reads from the error, such as its status and the provider's code.
  * From them, the cluster tells a wrong request from an outage. The <i>class</i> of a failure is the
- * name for which a policy can have a rule.
+ * name for which a policy can have a rule, such as "503" or the type of the error.
  *
- * <p>Failures with the same class and like facts share one entry. For example, three declined cards
- * give one entry with the class {@code CardError}, the status 402, and 3 failures. An item has at
- * most 16 entries, and that of the newest failure is the last.
+ * <p>Failures share one entry if they have the same class, and their facts differ at most in times,
+ * such as the call's duration. For example, three declined cards give one entry with the class
+ * {@code CardError}, the status 402, and 3 failures. An item has at most 16 entries. The entry of
+ * the newest failure comes last.
  */
 public final class FactCounts {
   private static final int MAX_ENTRIES = 16;
 
-  /** The facts of one circuit fit into a request beside a full batch. See {@link Json#weigh}. */
+  /**
+   * The most that the facts of one circuit may add to a request, because a node refuses a request
+   * that is too large. The <i>weight</i> of JSON is the length of its text, or more if it has many
+   * objects and lists.
+   */
   private static final int MAX_WEIGHT = 125_000;
 
   private record Entry(String errorClass, Facts facts, long failures) {}
 
   private final List<Entry> entries = new ArrayList<>();
 
-  /** Removes the facts of a circuit's items that do not fit into a request. The newest stay. */
+  /** Removes the facts from the oldest items of a circuit, until the rest is within the weight. */
   public static void trim(List<Taken> items) {
     int weight = 0;
     for (int index = items.size() - 1; index >= 0; index--) {
@@ -42,6 +47,7 @@ public final class FactCounts {
     }
   }
 
+  /** Returns whether this failure can be added without dropping its facts. */
   boolean hasRoomFor(@Nullable Cause failure) {
     return entries.size() < MAX_ENTRIES
         || failure == null
@@ -58,6 +64,10 @@ public final class FactCounts {
     }
   }
 
+  /**
+   * Adds the entries of another item. An item counts a limited number of classes, which {@code
+   * results} has. An entry whose class is not among them keeps its facts, but loses its class.
+   */
   void addAll(FactCounts other, Tally results) {
     for (Entry entry : other.entries) {
       add(results.hasClass(entry.errorClass) ? entry.errorClass : "", entry.facts, entry.failures);

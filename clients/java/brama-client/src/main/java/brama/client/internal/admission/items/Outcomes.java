@@ -15,69 +15,99 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The outcomes of one circuit that wait for their report.
+ * The outcomes of one circuit that wait for their report to the cluster.
  *
  * <p>A client does not report each call. It adds outcomes up in <i>items</i>, the entries of a
  * report. An item has counts, from which the cluster can still tell failures in a row. For example,
- * the calls F F S F F F S F (F for a failure, S for a success) give 6 failures and 2 successes,
- * with 2 leading failures, 1 trailing failure, and at most 3 failures in a row.
+ * the calls F F S F F F S F (F for a failure, S for a success) give 6 failures and 2 successes. The
+ * item also says that they begin with 2 failures, end with 1 failure, and have at most 3 failures
+ * in a row.
  *
- * <p>A new item begins for another generation, for a probe, and for a failure whose class has
- * another rule. At most 128 items wait. Further outcomes, and those that have waited too long,
- * become <i>old</i>: they count only in the totals, so that they cannot open a circuit that has
- * recovered.
+ * <p>A new item begins where the cluster must tell outcomes apart: for another generation, for a
+ * probe, and for a failure whose class has another rule than the failure before. At most 128 items
+ * wait. Further outcomes, and those that have waited too long, become <i>old</i>. They get
+ * generation 0, and count only in the circuit's statistics, the <i>totals</i>. So they cannot open
+ * a circuit that has recovered.
  *
- * <p>Failures are reported earlier than successes, which would distort a rate. So the cluster
- * computes rates only from the <i>period</i>: all calls since the last regular report. It travels
- * in the field {@code sample} of one item, the <i>carrier</i>.
+ * <p>Early reports bring failures to the cluster sooner than successes, which would make a failure
+ * rate look too high. So the cluster computes rates only from separate counts of the <i>period</i>:
+ * all calls since the last regular report. Each regular report attaches these counts to one item,
+ * the <i>carrier</i>. The protocol names that field {@code sample}, but it has all calls of the
+ * period, and has nothing to do with sampled calls.
  *
  * <p>Terms:
  *
  * <ul>
- *   <li>generation: a number that the cluster raises when a circuit changes its state or stops the
- *       fleet. A call belongs to the generation that has admitted it.
- *   <li>totals: the counts of all calls of a circuit. An outcome that is reported with generation 0
- *       counts only there, and cannot change the state.
+ *   <li>regular report: the request in which the client sends all waiting outcomes to the cluster,
+ *       about once a second.
+ *   <li>early report: a report that is sent at once, because an outcome can change the cluster's
+ *       decision.
+ *   <li>generation: a number that the cluster raises each time a circuit changes its state, or
+ *       begins to reject nearly all calls because its dependency is down. Only calls that were
+ *       admitted in the current generation can change the state.
  *   <li>probe: a real call that tests whether the dependency is back, while the circuit is
  *       half-open.
  *   <li>permit: the cluster's permission for one probe.
  *   <li>class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
  *       class.
- *   <li>slow call: a call that runs for longer than the policy's time for slow calls.
- *   <li>sampled call: one of a random share of calls that is reported at once. In a large fleet,
- *       only these count for failures in a row.
- *   <li>regular report: the report of all waiting outcomes, about once a second.
+ *   <li>slow call: a call that runs for longer than a time that the policy sets. It counts as slow
+ *       at that moment, even if it never ends.
+ *   <li>sampled call: a call that the client has chosen at random to be reported at once. If the
+ *       node asks for sampling, as in a large fleet, only these calls count for failures in a row.
  * </ul>
  */
 public final class Outcomes {
   private static final int MAX_ITEMS = 128;
 
-  /** An item of this size takes no further outcome. Two of them fit into the limit of a count. */
+  /**
+   * An item with so many outcomes takes no further one. A node accepts counts of up to
+   * 1,000,000,000, so two full items can still be added up.
+   */
   static final long FULL = 400_000_000;
 
-  /** An encoded item, the time of its first outcome, and the number of its outcomes. */
+  /**
+   * An item that is ready to be sent.
+   *
+   * @param item the item as JSON
+   * @param began the time of its first outcome
+   * @param size the number of its outcomes
+   */
   public record Taken(Json item, long began, long size) {}
 
   /** Outcomes of one generation, in the order in which the calls ended. */
   public static final class Item {
+    /** Counts each call once. A slow call counts as slow here, and its end is left out. */
     public final Tally summary = new Tally();
 
-    /** All calls that have ended, slow or not. */
+    /** Counts each call that has succeeded or failed by that end, even if it was slow before. */
     final Tally results = new Tally();
 
+    /** Counts only the sampled calls. */
     public final Tally sampled = new Tally();
+
+    /** What the errors have said, such as their statuses and codes. */
     final FactCounts facts = new FactCounts();
+
     final long generation;
+
+    /** The id of the permit if the item has the outcome of a probe, and else "". */
     final String permit;
+
     public long began;
+
+    /** Whether the item has a slow call or the end of one. Only then is {@link #results} needed. */
     boolean hasSlow;
 
     /** Whether the item takes no further outcome. */
     public boolean complete;
 
+    /** The last failure, whose text becomes the item's reason. */
     @Nullable Cause failure;
 
-    /** The class whose rule counts the failures, or "" for the rule of the circuit. */
+    /**
+     * The class whose rule counts the item's failures, or "" for the circuit's general rule. Null
+     * until a failure sets it.
+     */
     public @Nullable String rule;
 
     Item(long generation, long began, String permit) {
@@ -106,11 +136,18 @@ public final class Outcomes {
       failure = cause != null ? cause : failure;
     }
 
+    /** Returns whether an outcome can join this item, as far as its rule and its facts go. */
     boolean suits(@Nullable String ruleOfCause, @Nullable Cause cause) {
       return (ruleOfCause == null || rule == null || ruleOfCause.equals(rule))
           && facts.hasRoomFor(cause);
     }
 
+    /**
+     * Returns the item as JSON.
+     *
+     * @param report the node's instructions on what a report must contain
+     * @param period the calls for the field {@code sample}, or null to leave that field out
+     */
     Json encode(Reporting report, @Nullable Item period) {
       Json json = summary.encode(period == null ? null : period.summary, report.order());
       if (hasSlow || (period != null && period.hasSlow)) {
@@ -135,10 +172,13 @@ public final class Outcomes {
 
   private final Deque<Item> items = new ArrayDeque<>();
 
-  /** The items that count in the totals only. One of them takes many minutes to fill. */
+  /**
+   * The items with old outcomes. There is usually at most one, because even a very busy client
+   * needs many minutes to fill it.
+   */
   private final Deque<Item> totals = new ArrayDeque<>();
 
-  /** Returns the item for outcomes with generation 0. */
+  /** Returns the item that takes old outcomes. */
   public Item old() {
     if (totals.isEmpty() || totals.getLast().summary.size() >= FULL) {
       totals.add(new Item());
@@ -156,7 +196,11 @@ public final class Outcomes {
     return sum;
   }
 
-  /** Returns the item that takes the next outcome. At the limit, that counts in the totals only. */
+  /**
+   * Returns the item that takes the next outcome: the last item if that suits, and else a new one.
+   * From 64 waiting items on, another rule or other facts no longer begin a new item. At 128, the
+   * outcome becomes old instead.
+   */
   public Item itemFor(
       long generation, String permit, @Nullable String rule, @Nullable Cause failure, long now) {
     Item last = items.peekLast();
@@ -174,7 +218,10 @@ public final class Outcomes {
     return items.getLast();
   }
 
-  /** Gives old outcomes generation 0. Probes stay: the node knows whether their permits hold. */
+  /**
+   * Makes the items old that began before this time. The item of a probe stays as it is, because
+   * the cluster itself decides whether its permit is still valid.
+   */
   public void expire(long before) {
     if (period.began < before || period.summary.size() >= FULL) {
       period = new Item();
@@ -196,7 +243,15 @@ public final class Outcomes {
     }
   }
 
-  /** Removes the items. With rates, a regular report also has the sample of the period. */
+  /**
+   * Removes the waiting items, and returns them for a report. If the node asks for rates, a regular
+   * report also has the counts of the period. Their carrier is the last item of the current
+   * generation that is no probe, or else a new item without outcomes.
+   *
+   * @param report the node's instructions on what a report must contain
+   * @param generation the current generation
+   * @param regular whether this is a regular report
+   */
   public List<Taken> take(Reporting report, long generation, boolean regular) {
     var all = new ArrayList<Item>();
     while (!totals.isEmpty() && all.size() < MAX_ITEMS / 4) {

@@ -10,25 +10,28 @@ import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Describes a sequence of calls for a report: their counts, their classes and their order.
+ * Describes a sequence of calls for a report to the cluster: their counts, their classes and their
+ * order.
  *
  * <p>A client does not report each call. It adds outcomes up in <i>items</i>, the entries of a
- * report. An item has counts, from which the cluster can still tell failures in a row. For example,
- * the calls F F S F F F S F (F for a failure, S for a success) give 6 failures and 2 successes,
- * with 2 leading failures, 1 trailing failure, and at most 3 failures in a row.
+ * report. An item has a <i>summary</i> of counts, from which the cluster can still tell failures in
+ * a row. For example, the calls F F S F F F S F (F for a failure, S for a success) give 6 failures
+ * and 2 successes. They begin with 2 failures (<i>leading</i>), end with 1 failure
+ * (<i>trailing</i>), and have at most 3 failures in a row (<i>longest</i>).
  *
- * <p>A <i>class</i> is a kind of failure, such as "503". The tally counts at most 16 of them. A
- * call is <i>slow</i> if it runs for longer than the policy allows.
+ * <p>A <i>class</i> is a kind of failure, such as "503". The tally counts the failures of at most
+ * 16 classes. A call is <i>slow</i> if it runs for longer than the policy allows.
  *
- * <p>The <i>order</i> lists <i>runs</i> of equal outcomes, for a policy that looks at the last so
- * many calls. A run is 4 times its length, plus 1 for failures or 2 for slow calls. So three
- * successes and then two failures are {@code [12, 9]}. An order of more than 256 runs is left out.
- * The field {@code sample} has the calls from which the cluster computes rates.
+ * <p>A policy can look at the last so many calls, and then needs their <i>order</i>. The order is a
+ * list of <i>runs</i>, each of which is a stretch of equal outcomes. A run is written as one
+ * number: 4 times its length, plus 0 for successes, 1 for failures, or 2 for slow calls. So three
+ * successes are 4 * 3 + 0 = 12, two failures are 4 * 2 + 1 = 9, and both together are {@code [12,
+ * 9]}. An order of more than 256 runs is left out of the report.
  *
  * <p>See "Items" in docs/internals/protocol.md.
  */
 public final class Tally {
-  /** The counts of a summary. */
+  /** The kinds of outcomes. The summary has one count for each. */
   public enum Kind {
     FAILURES,
     SUCCESSES,
@@ -49,9 +52,14 @@ public final class Tally {
   private long leadingFailures;
   private long longestFailures;
   private long trailingFailures;
-  // Counting a call allocates nothing.
+  // The failures by class. Each count is an array with one element, so that raising it allocates
+  // nothing.
   private final Map<String, long[]> classes = new HashMap<>();
   private final List<Long> earlierRuns = new ArrayList<>();
+
+  /**
+   * The last run, which can still grow, as its number in the order. It is 0 before the first call.
+   */
   private long run;
 
   public long calls() {
@@ -115,6 +123,14 @@ public final class Tally {
             .put("trailing_failures", trailingFailures));
   }
 
+  /**
+   * Returns the fields of an item.
+   *
+   * @param sample all calls since the last regular report, which the client sends about once a
+   *     second. The cluster computes failure rates from these. Null if it needs no rates
+   * @param withOrder whether to add the order. That describes {@code sample} if there is one, and
+   *     else this tally
+   */
   Json encode(@Nullable Tally sample, boolean withOrder) {
     Json counts = Json.of();
     classes.forEach((name, count) -> counts.put(name, count[0]));

@@ -11,23 +11,32 @@ import brama.client.internal.base.Json;
  * and be rejected again. So each rejection takes the next place in an imaginary queue, the
  * <i>backlog</i>, and is told to return when its turn comes.
  *
- * <p>The node states the numbers. For example, with a time to retry of 3 s and a spacing of 100 ms,
- * the first of a burst of jobs is told about 3 s, the second 3.1 s, and the 51st 8 s. The 3 s are
- * multiplied by a random 0.5 to 1.5. A backlog that exceeds the node's maximum begins again at 0.
+ * <p>The node states a basic wait, and the <i>spacing</i> between two places. A call is told the
+ * basic wait, plus one spacing for each call before it in the backlog. For example, take a basic
+ * wait of 3 s, a spacing of 0.1 s, and many jobs that are rejected at once. The first is told 3 s,
+ * the second 3 + 0.1 = 3.1 s, and the 51st 3 + 50 * 0.1 = 8 s. These are averages, because the
+ * basic wait is multiplied by a random factor from 0.5 to 1.5.
+ *
+ * <p>The backlog gets shorter as time passes. If it grows beyond a maximum that the node states,
+ * the next call takes the first place again.
  *
  * <p>See "Shedding" in docs/internals/protocol.md.
  */
 public final class Backlog {
-  /** The time to retry with older nodes, which send none. */
+  /** The basic wait if the node states none, as older nodes do. */
   private static final long DEFAULT_WAIT = 100 * Clock.MILLI;
 
-  /** The next free place in the backlog. */
+  /**
+   * The next free place in the backlog, as a time. The backlog is empty if that time has passed.
+   */
   private long end = -Clock.NEVER;
 
   /**
-   * Returns the time at which one more shed call should retry. That delays no admission.
+   * Returns the time at which one more shed call should retry. The time is only advice: a call that
+   * comes sooner is not rejected for that.
    *
-   * @param rejection the part of the node's message about the circuit that has the numbers
+   * @param rejection the part of the node's message about the circuit that has the basic wait, the
+   *     spacing and the maximum
    */
   public long retryAt(Json rejection, long now) {
     long wait = Clock.millis(rejection, "retry_after_ms", DEFAULT_WAIT);

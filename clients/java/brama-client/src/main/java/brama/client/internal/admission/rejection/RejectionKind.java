@@ -3,7 +3,7 @@ package brama.client.internal.admission.rejection;
 import brama.client.internal.admission.view.View;
 
 /**
- * What has stopped a call. The log and the message of a rejection show it with its explanation.
+ * The cause of a rejection. The log and the rejection's message show the cause and its explanation.
  * docs/operate/rejected.md says what an operator can do about each.
  *
  * <p>A <i>probe</i> is a call with which a half-open circuit tests its dependency. <i>Shedding</i>
@@ -26,14 +26,18 @@ public enum RejectionKind {
     this.explanation = explanation;
   }
 
-  /** Returns whether the circuit's state alone names this cause. */
+  /**
+   * Returns whether this cause is just the circuit's state. A rejection names the state anyway, so
+   * its message then needs no cause.
+   */
   public boolean isState() {
     return this == OPEN || this == HALF_OPEN;
   }
 
   /**
-   * Returns the explanation. It never quotes a failure, which can be private. Brama itself writes
-   * the reason of shedding.
+   * Returns the explanation. It never quotes the text of a failure, which can be private. For
+   * shedding, it is the reason in the view. That is safe, because the cluster writes that text
+   * itself.
    */
   public String explain(View view) {
     return this == SHEDDING

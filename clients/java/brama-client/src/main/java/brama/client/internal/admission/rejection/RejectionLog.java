@@ -46,6 +46,7 @@ public final class RejectionLog {
     /** Whether the log names the circuit, or only counts it. */
     private boolean named;
 
+    /** The earliest time for the circuit's next pair of lines. */
     private long quietUntil = -NEVER;
 
     public Entry(CircuitName circuit) {
@@ -59,7 +60,10 @@ public final class RejectionLog {
 
   private final Log log;
   private final ReentrantLock lock = new ReentrantLock();
+
+  /** The circuits that have changed, but whose line may not be written yet. */
   private final Set<Entry> waiting = new LinkedHashSet<>();
+
   private long periodUntil = -NEVER;
 
   /** How many more lines may name a circuit in this period. */

@@ -17,67 +17,99 @@ import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The message of a node about one circuit, in the form by which calls are decided.
+ * A node's instructions for one circuit, read from JSON into fields.
  *
- * <p>Clients do not run the rules of a policy. The cluster does, and sends each client the result
- * for each circuit: the <i>view</i>. Its field {@code admit} says to admit all calls, to admit
- * none, or to ask for a <i>permit</i>, with which one call may test the dependency. It is "missing"
- * if the cluster does not have the circuit.
+ * <p>The rules of a policy run in the cluster, which sends each client only the result: the
+ * <i>view</i>. It says whether to admit calls, and when to report their outcomes. It also has a few
+ * simple rules for the time in which the client must decide alone.
  *
- * <p>A node sends durations, because clocks differ. For example, the view of an open circuit says
- * to admit none, and to retry after 60,000 ms. The client turns that into a time of its own clock,
- * 60 s after the view has arrived.
- *
- * <p>Times are in nanoseconds.
+ * <p>A node sends durations and no times, because the clocks of machines differ. For example, the
+ * view of an open circuit says to admit no call, and to retry after 60,000 ms. The client turns
+ * that into a time of its own clock, 60 s after the view has arrived. All times and durations in
+ * this class are in nanoseconds.
  *
  * <p>Terms:
  *
  * <ul>
- *   <li>generation: a number that the cluster raises when a circuit changes its state or stops the
- *       fleet. A call belongs to the generation that has admitted it.
- *   <li>mode: an operator's order to reject all calls of a circuit, or to admit all.
- *   <li>heard mode: an operator's order to reject or admit all calls, as told by a node without a
- *       quorum.
- *   <li>shedding: an adaptive circuit rejects a part of the calls, because its dependency is
- *       overloaded or down.
- *   <li>limit: how many calls this client may run at a time while the dependency is overloaded.
- *   <li>ramp: after a closing, the share of admitted calls rises gradually to all.
- *   <li>hold: calls wait for the cluster's answer, because this process has just reported failures
- *       that can open the circuit.
+ *   <li>offline breaker: a classic breaker in this process. It decides while the client cannot
+ *       reach the cluster, and while the cluster has suspended this client because only its calls
+ *       fail.
+ *   <li>hold: a short time in which new calls wait for the cluster's answer, because this process
+ *       has just reported enough failures to open the circuit.
+ *   <li>mode: an operator's order that overrules a circuit, such as to reject all its calls or to
+ *       admit all.
  *   <li>class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
  *       class.
- *   <li>sampled call: one of a random share of calls that is reported at once. In a large fleet,
- *       only these count for failures in a row.
- *   <li>offline breaker: the breaker in this process that decides while the cluster cannot, or
- *       during a suspension.
+ *   <li>slow call: a call that runs for longer than a time that the policy sets. It counts as slow
+ *       at that moment, even if it never ends.
+ *   <li>shedding: an adaptive circuit rejects a part of the calls without opening, because its
+ *       dependency is overloaded or down.
+ *   <li>ramp: a time after a circuit has closed, in which the part of the calls that it admits
+ *       rises gradually to all.
+ *   <li>regular report: the request in which the client sends all waiting outcomes to the cluster,
+ *       about once a second.
+ *   <li>standalone: the client is set to work without any cluster, as in tests.
  * </ul>
  */
 public final class View implements ClassRules {
+  /** What the client does with a new call. */
   public enum Admit {
+    /** Admit the call, unless shedding or a ramp rejects it. */
     ALL,
+    /** Reject the call. */
     NONE,
+    /** Ask the cluster whether this call may test the dependency. The circuit is half-open. */
     ASK,
+    /** The cluster does not have the circuit, or no view has arrived yet. */
     MISSING
   }
 
   /**
-   * The rules of the offline breaker. It opens after so many failures in a row, or at a failure
-   * rate within a window that has a minimum of calls. The last value is how long it stays open.
+   * The rules of the offline breaker.
+   *
+   * @param failures so many failures in a row open the breaker; {@code Long.MAX_VALUE} without such
+   *     a rule
+   * @param rate the breaker also opens if this fraction of the recent calls has failed; 0 without
+   *     such a rule
+   * @param minCalls the rate applies only if there are at least so many recent calls
+   * @param window for how long a call counts as recent
+   * @param open how long the breaker stays open
    */
   public record Rules(long failures, double rate, long minCalls, long window, long open) {}
 
   /**
-   * The rule for a class of failures: they are ignored, or so many in a row begin a hold. A rule is
-   * {@code implied} if no user has set it. The node adds such rules for wrong requests, such as
-   * "404", so that these begin no hold.
+   * The rule for one class of failures.
+   *
+   * @param ignored whether failures of this class do not count
+   * @param holdAfter so many failures of this class in a row begin a hold
+   * @param implied whether the node has added the rule, and no user. The node does that for wrong
+   *     requests, such as "404", so that these begin no hold
    */
   public record ClassRule(boolean ignored, long holdAfter, boolean implied) {}
 
   /**
-   * The view's field {@code report}, which says when to report before the next regular report. The
-   * first four values name outcomes that are reported at once. {@code share} is the share of calls
-   * to sample, and is negative if all calls count. See "When to report" in
-   * docs/internals/protocol.md for the others.
+   * Says what the client reports, and which outcomes cannot wait for the next regular report.
+   *
+   * <p>A large fleet cannot report each outcome at once. There the client <i>samples</i> calls: it
+   * chooses some at random, and reports those at once. The cluster then counts failures in a row
+   * only among the sampled calls.
+   *
+   * @param failures whether to report each failure at once
+   * @param nextSuccess whether to report the first success after this view at once
+   * @param slowCalls whether to report each slow call at once
+   * @param retryAfter whether to report a failure at once if the dependency has said when to retry
+   * @param share the probability with which a success is sampled. It is negative if the client does
+   *     not sample, so that all calls count
+   * @param failureFactor a failure is so many times more likely to be sampled than a success
+   * @param burst if the failures that begin a hold took at most this time each on average, all of
+   *     them count as sampled
+   * @param every the longest time between two regular reports
+   * @param everyCalls after so many calls, the regular report is sent before its time
+   * @param rates whether regular reports must have the counts from which the cluster computes rates
+   * @param load whether reports must say how many calls run and how long they take, from which an
+   *     adaptive circuit detects an overload
+   * @param order whether reports must list the order of the outcomes, for a policy that looks at
+   *     the last so many calls
    */
   public record Reporting(
       boolean failures,
@@ -114,15 +146,33 @@ public final class View implements ClassRules {
     }
   }
 
+  /** The rules of the offline breaker if no node has sent any. */
   static final Json DEFAULT_RULES = Json.of("failures", 5, "open_ms", 60_000);
+
+  /**
+   * The longest open time of the offline breaker, if its rules come from a declared adaptive
+   * policy.
+   */
   private static final long ADAPTIVE_PAUSE = 3 * SECOND;
+
   private static final Pattern STATUS = Pattern.compile("[45][0-9][0-9]");
 
   public final Admit admit;
   public final State state;
   public final Mode mode;
+
+  /**
+   * A number that the cluster raises each time the circuit changes its state, or begins to reject
+   * nearly all calls because its dependency is down. The client reports it with each outcome, so
+   * that a call from an earlier state cannot change the present one. It is -1 for a missing
+   * circuit.
+   */
   public final long generation;
+
+  /** Why the circuit rejects calls: usually the text of the last failure. */
   public final @Nullable String reason;
+
+  /** When the open period ends, or {@code NEVER} if the view states no end. */
   public final long retryAt;
 
   /** When the mode ends; 0 without a mode. */
@@ -131,25 +181,39 @@ public final class View implements ClassRules {
   /** A call that runs for longer counts as slow; 0 if none does. */
   public final long slow;
 
-  /** So many failures in a row begin a hold. */
+  /** So many failures in a row begin a hold, if their class has no rule of its own. */
   public final long holdAfter;
 
+  /** The rules by class. A key can also be a range of HTTP statuses: "4xx" or "5xx". */
   public final Map<String, ClassRule> classes = new HashMap<>();
+
   public final Rules offline;
+
+  /** The node's whole message. */
   public final Json json;
+
   public final long receivedAt;
+
+  /** Whether the view limits how many calls this client may run at a time, in an overload. */
   public final boolean limited;
 
-  /** Whether the fleet is stopped. */
+  /** Whether an adaptive circuit rejects nearly all calls, because its dependency is down. */
   public final boolean down;
 
+  /** The fraction of the calls that is admitted during shedding, or -1 without shedding. */
   private final double shedShare;
+
+  /** When the ramp has begun. It lasts for {@link #rampTime}, which is 0 without a ramp. */
   private final long rampFrom;
+
   private final long rampTime;
 
   /**
-   * Converts a message that has arrived now. If the cluster does not have the circuit, the rules
-   * come from the program's declared {@code policy}, over the defaults in {@code json}.
+   * Reads a message that has arrived now.
+   *
+   * <p>The rules for classes and for the offline breaker normally come from the message. If the
+   * cluster does not have the circuit, it cannot know the policy. The rules then come from {@code
+   * policy}, which the program has declared, and from defaults where that says nothing.
    */
   public View(Json json, Json policy, boolean standalone, long now) {
     this.json = json;
@@ -169,7 +233,8 @@ public final class View implements ClassRules {
     down = json.object("rejection").is("down");
     rampFrom = now - Clock.millis(json.object("ramp"), "elapsed_ms", 0);
     rampTime = Clock.millis(json.object("ramp"), "total_ms", 0);
-    // The views that a standalone client makes for a mode have no rules either.
+    // A standalone client makes a view by itself when the program sets a mode. Such a view has no
+    // rules, so the declared policy applies there too.
     boolean declared = isMissing() || !json.has("offline");
     Json base = json.has("offline") ? json.object("offline") : DEFAULT_RULES;
     offline = rules(base, declared ? policy : Json.EMPTY, standalone);
@@ -185,12 +250,19 @@ public final class View implements ClassRules {
     }
   }
 
-  /** Returns whether the cluster lacks the circuit, or the view has only a heard mode. */
+  /**
+   * Returns whether the client has no valid view of the circuit. Either the cluster lacks the
+   * circuit, or no working cluster has answered yet. In the second case the view can still have a
+   * mode, from a node that is cut off from the others.
+   */
   public boolean isMissing() {
     return generation < 0;
   }
 
-  /** Returns the entry of {@link #classes} that applies: the exact name, its range, or "". */
+  /**
+   * Returns the key in {@link #classes} for a class: the class itself, or else the range of a
+   * status, such as "5xx" for "503". Returns "" if neither has a rule.
+   */
   String ruleOf(String errorClass) {
     if (classes.containsKey(errorClass)) {
       return errorClass;
@@ -212,8 +284,12 @@ public final class View implements ClassRules {
   }
 
   /**
-   * Returns the key in {@link #classes} whose rule counts a failure, or "". That is the rule of its
-   * class, or else an implied rule for what the dependency has answered, such as "404".
+   * Returns the key in {@link #classes} whose rule counts a failure, or "" if there is none.
+   *
+   * <p>The rule for the failure's class comes first. Without one, the client looks for an implied
+   * rule for the status or the code that the dependency has answered. For example, an SDK's error
+   * can have the class "NotFoundException" and the status 404. The implied rule for "404" then
+   * applies.
    */
   public String ruleFor(Cause failure) {
     String rule = ruleOf(failure.errorClass());
@@ -236,7 +312,7 @@ public final class View implements ClassRules {
     return rampFrom + rampTime;
   }
 
-  /** Returns the share of calls that shedding or a ramp admits. */
+  /** Returns the fraction of the calls that shedding or a ramp admits, or 1 without either. */
   public double admittedShare(long now) {
     if (shedShare >= 0) {
       return shedShare;
@@ -247,6 +323,7 @@ public final class View implements ClassRules {
             json.object("ramp").number("min", 0), (double) (now - rampFrom) / (double) rampTime);
   }
 
+  /** Returns the rules of the offline breaker: those of {@code base}, overridden by a policy. */
   private static Rules rules(Json base, Json policy, boolean standalone) {
     Json further = standalone ? Json.EMPTY : policy; // A standalone client ignores these options.
     Json window = policy.object("window");
@@ -265,7 +342,7 @@ public final class View implements ClassRules {
         further.is("adaptive") ? Math.min(open, ADAPTIVE_PAUSE) : open);
   }
 
-  /** Reads a count in which 0 means "no limit". */
+  /** Reads a threshold. The node sends 0 for "never", which becomes {@code Long.MAX_VALUE}. */
   private static long limit(Json json, String field) {
     long count = json.integer(field, 0);
     return count > 0 ? count : Long.MAX_VALUE;
