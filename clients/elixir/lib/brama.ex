@@ -10,7 +10,7 @@ defmodule Brama do
       {:open, "Maintenance"}
 
   Each function that takes an identifier also takes the option `:scope`. Durations are in
-  milliseconds. The README lists settings and options.
+  milliseconds. The reference lists settings and options.
 
   Trouble with the cluster fails no guarded call. Functions that need the role `operate` return
   `{:error, %Brama.Error{}}` if the cluster refuses them or does not answer.

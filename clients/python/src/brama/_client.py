@@ -45,7 +45,7 @@ class Health:
 class Client:
     """A client for all threads, event loops and forks of a program. It connects at its first use.
 
-    Times are in seconds. The README describes each setting and its variable. Raises `ConfigError`
+    Times are in seconds. REFERENCE.md describes each setting and its variable. Raises `ConfigError`
     for an invalid setting, and without endpoints unless `standalone` is set.
     """
 

@@ -390,7 +390,7 @@ impl RandomHistory {
         });
         Item {
             outcomes: outcomes.collect(),
-            picked: None,
+            sampled: None,
             generation: self
                 .rng
                 .random_bool(0.5)
