@@ -121,6 +121,8 @@ impl Calm {
         replica: &impl LocalState,
         now: Instant,
     ) {
+        // `shares` has the measured traffic. An adaptive circuit gives up most of its samples, so
+        // it must have enough of them to find an outage with fewer (`has_spare_samples`).
         if is_allowed(name, feed, shares, now)
             && (!feed.is_adaptive
                 || (shares.has_spare_samples(name, now) && shares.calls(name, now) >= 2.0 * ADAPTIVE_CALLS))
@@ -149,6 +151,7 @@ impl Calm {
         if !self.circuits.remove(name) {
             return;
         }
+        // So few streams can all get the view at once, and need no head start.
         if feed.streams.len() <= CHEAP_STREAMS {
             return feed.mark(streams, Deliver::Now);
         }
@@ -209,6 +212,8 @@ impl Calm {
 /// Whether a circuit may be calm, judging by its policy and its clients. An adaptive circuit needs
 /// enough streams and calls, so that its remaining reports show a rise of the latency at once.
 fn is_allowed(name: &CircuitName, feed: &Feed, shares: &Shares, now: Instant) -> bool {
+    // From `SAVING_STREAMS` streams on, the clients' periodic reports together come often enough to
+    // show a rise. The node must also know the usual latency to compare with.
     let shows_rise = || {
         (SAVING_STREAMS..=MAX_ADAPTIVE_STREAMS).contains(&feed.streams.len())
             && feed.latency.is_known()
@@ -230,6 +235,7 @@ fn is_healthy(replica: &impl LocalState, name: &CircuitName) -> bool {
         machine.feature_level().has_controller()
             && !machine.has_suspended_clients(name)
             && machine.status(name).is_some_and(|status| {
+                // The state by the policy. An operator's mode can make calls obey another one.
                 status.underlying_state() == StateName::Closed
                     && status.failure_count == 0
                     && status.shedding.is_none()
@@ -262,6 +268,7 @@ pub(crate) fn is_possible(view: &v1::CircuitView) -> bool {
 /// measures 0 ms between quick failures. Probes, and items with a sampled success, stay as they
 /// are.
 pub(crate) fn unsample_burst(item: &mut ReportItem) {
+    // Only a probe has a `permit`. The field `consecutive` has the item's samples.
     let details = item.details.as_mut().filter(|_| item.permit.is_none());
     let sampled = details.and_then(|details| details.consecutive.as_mut());
     if let Some(sampled) = sampled.filter(|sampled| sampled.successes == 0) {
@@ -275,8 +282,10 @@ pub(crate) fn unsample_burst(item: &mut ReportItem) {
 /// The share becomes tiny instead of 0. A client could take 0 to mean that sampling is off, and all
 /// its failures would then count for the run.
 pub(crate) fn reduce_samples(report: &mut v1::Reporting) {
+    // Only the view of an adaptive circuit has `load`.
     let part = if report.load { ADAPTIVE_PART } else { 0.0 };
     report.share = report.share.map(|share| (part * share).max(MIN_SHARE));
+    // Failures are sampled no more often than successes, and no burst counts as sampled.
     (report.failure_factor, report.burst_ms) = (1.0, 0);
     report.failures = true;
 }

@@ -216,17 +216,23 @@ impl Feed {
     /// Adds to `news` what an event means for the streams of the circuit. `has_fleet_rules` is true
     /// from feature level 8 on, where the replicated state lists the suspended clients.
     pub(crate) fn on_event(&mut self, event: &Event, epoch: u32, has_fleet_rules: bool, news: &mut News) {
+        // `failure_count` is the length of the run after the event.
         let had_run = self.without_run != Some(epoch);
         self.without_run = (event.failure_count == 0).then_some(epoch);
         self.has_run = event.failure_count > 0 && event.new_state == Some(StateName::Closed);
         news.has_trouble |= event.kind == EventKind::Failure || event.changes_state();
+        // The event only counts calls. Clients that do not sample need a view if there is a run or
+        // was one, because the view says whether to report the next success at once.
         if event.is_report() {
             news.changes_view |= !self.samples_calls() && (had_run || event.failure_count > 0);
             news.has_run = self.is_large && event.failure_count > 0;
             return;
         }
         match (event.kind, event.subkind) {
+            // A probe that begins or expires changes no view.
             (EventKind::ProbeGranted | EventKind::ProbeExpired, _) => return,
+            // `ReporterSuspect` suspends the clients in `suspects`. Its *shadow* form only records
+            // that they would be suspended, if an operator's mode did not overrule the policy.
             (_, Some(EventSubkind::ShadowReporterSuspect)) => return,
             (_, Some(EventSubkind::ReporterSuspect)) if has_fleet_rules => {
                 let details = event.details.iter();
@@ -235,6 +241,7 @@ impl Feed {
                     .extend(details.flat_map(|details| &details.suspects));
             }
             (_, Some(EventSubkind::ReporterSuspect)) => self.suspicion = Some(Arc::new(event.clone())),
+            // A new mode, such as `forced_open`, ends the suspensions.
             (_, Some(EventSubkind::ModeChanged)) => self.suspicion = None,
             _ => {}
         }

@@ -15,43 +15,24 @@
 //!    moment.
 //!
 //! When clients must report depends on the traffic. So [`Feeds::count_calls`] sees each report, and
-//! [`Feeds::tick`] adapts the views four times a second. Each report needs the lock of [`Feeds`],
-//! so nothing here visits all circuits of all streams.
+//! [`Feeds::tick`] adapts the views four times a second. `count_calls` also corrects a report
+//! before it enters the Raft log. Each report needs the lock of [`Feeds`], so nothing here visits
+//! all circuits of all streams.
 //!
 //! # Terms
 //!
-//! The state of the cluster:
-//!
 //! - An *event* records a change of a circuit, such as a reported failure or an opening. The
 //!   cluster numbers its events, and that number is the *revision*.
-//! - An *observation* is a note of the state machine about an applied report or decision. There is
-//!   an observation even if the change has no event.
-//! - A node has a *quorum* while it is in contact with a majority of the cluster.
 //! - A parameter `replica` is this node's copy of the replicated state, and not a process of a
 //!   service.
-//!
-//! Reports:
-//!
-//! - A *batch* is the content of one report, and an *item* is its part for one circuit. A *session*
-//!   is the random id under which a client sends its reports. An *instance* is the name that a
-//!   client gives itself.
+//! - A *batch* is the content of one report, and an *item* is its part for one circuit.
 //! - A fleet is *large* if more than 8 clients use the circuit on this node.
 //! - A *run* is a circuit's failures in a row. In a large fleet, only [*samples*](crate::sampling)
 //!   count for it. These are randomly chosen calls, which clients report at once. The *share* is
 //!   the probability of that choice.
-//! - A *flood* is a sudden excess of samples. The node then [caps all shares](crate::pace) at
-//!   `max_share`.
-//!
-//! Circuits:
-//!
 //! - A [*calm*](crate::calm) circuit has had no failure for a while, and samples less or nothing.
-//! - A *waiting* circuit has met a rule for opening. It waits for up to 450 ms for other clients'
-//!   outcomes, which may show that only one client fails.
-//! - A [*strained*](crate::call_window) circuit computes its rates from its last N calls, its
-//!   *window of calls*, and is coming close to opening. Its clients must report more often.
 //! - An adaptive circuit *sheds* calls while it [admits](crate::admitted) only a part of them. In a
 //!   *stop*, it admits nearly none.
-//! - A *suspension* tells one failing client to reject its own calls.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -92,16 +73,18 @@ const MAX_SHARED_VIEWS: usize = 1024;
 /// After a change of all policies, streams are woken in steps. One step wakes streams with about
 /// `REFRESH_PAGE` circuits together.
 const REFRESH_PAGE: usize = 2000;
-/// The shortest time for which a window of calls counts as strained.
+/// The shortest time for which a circuit counts as [*strained*](crate::call_window). A strained
+/// circuit computes its rates from its last N calls, and is coming close to opening. Its clients
+/// must report more often.
 const STRAIN_TIME: Duration = Duration::from_secs(2);
 /// The memory of one circuit of a stream, in bytes: its entries in the stream, in its feed, and in
 /// the node's list of clients for operators.
 const WATCHED_BYTES: usize = 100;
 /// The memory of a feed without the text of its name, in bytes.
 const FEED_BYTES: usize = 400;
-/// When a node is lost, its clients move to other nodes and report their old calls there. Old
-/// successes can hide a new outage, and so delay a stop. That matters only for a circuit with more
-/// than this many streams. Fewer clients finish those reports quickly.
+/// Up to this many streams, a circuit's clients are *prompt*: after the loss of a node, they
+/// quickly finish reporting their old calls to other nodes. With more streams, old successes arrive
+/// for long enough to hide a new outage. [`Feeds::count_calls`] then removes them from the samples.
 const PROMPT_STREAMS: usize = 1000;
 
 pub(crate) type StreamId = u64;
@@ -114,13 +97,17 @@ pub(crate) struct Feeds {
     streams: HashMap<StreamId, Watcher>,
     /// The number of circuits of all `streams` together.
     watched: usize,
+    /// The clients of this node, and the streams of each.
     clients: Clients,
+    /// The calls a second and the share of each circuit. It also lists each circuit's *syncing*
+    /// clients, which report the circuit but have no stream for it.
     shares: Shares,
     calm: Calm,
     /// The memory that is reserved for `circuits`, and for the circuits of `streams`.
     memory: Reservation,
-    /// The waiting circuits of large fleets. A sampled success would keep such a circuit closed.
-    /// The value says whether its share is raised, so that a success is sampled sooner.
+    /// The *waiting* circuits of large fleets. Such a circuit has met a rule for opening, and waits
+    /// up to 450 ms for other clients' outcomes. A sampled success would keep it closed. The value
+    /// says whether its share is raised, so that a success is sampled sooner.
     waiting: HashMap<CircuitName, bool>,
     /// The strained circuits, and when to check again whether they still are.
     strained: HashMap<CircuitName, Instant>,
@@ -130,8 +117,9 @@ pub(crate) struct Feeds {
     /// version 0.7.0 stops shedding by itself unless its view is renewed. [`SHEDDING_LEASE_MS`] is
     /// the longest interval of these renewals.
     renews_at: Instant,
-    /// The views that have a suspension, each as a stream and the position of the circuit in it.
-    /// The end of a suspension has no event, so each tick marks these views again.
+    /// The views that have a *suspension*, which tells one failing client to reject its own calls.
+    /// Each entry is a stream and the position of the circuit in it. The end of a suspension has no
+    /// event, so each tick marks these views again.
     suspended: HashSet<(StreamId, usize)>,
     /// The circuits whose feeds keep a view for reuse. Each tick drops these views.
     with_view: HashSet<Arc<CircuitName>>,
@@ -144,8 +132,10 @@ pub(crate) struct Feeds {
     next_id: StreamId,
     /// The revision of the last event that was read.
     position: u64,
-    /// The position of the first observation that was not read yet.
+    /// The position of the first *observation* that was not read yet. An observation is a note of
+    /// the state machine about an applied report or decision, even if that has no event.
     observed: u64,
+    /// Whether this node has a *quorum*: it is in contact with a majority of the cluster.
     has_quorum: bool,
     /// Whether new events have a failure, or change what a client must do. The node then [sends
     /// on](crate::Group::hurry) the reports that it has delayed, because a decision may need them.
@@ -195,7 +185,8 @@ impl Feeds {
     }
 
     /// Adds a stream, with all its circuits marked. Returns its id, and the names of its circuits.
-    /// All streams point to one copy of each name.
+    /// All streams point to one copy of each name. `sessions` are the random ids under which the
+    /// client sends its reports. `wanted` has the circuits, and which view of each the client has.
     ///
     /// # Errors
     /// [`MemoryFull`]. Nothing is added then.
@@ -225,6 +216,7 @@ impl Feeds {
                 Some((shared, _)) => shared.clone(),
                 None => Arc::new(wanted.name.clone()),
             },
+            // From this revision on, the client is told if the circuit is unregistered.
             known: wanted.known.or_seen_at(self.position),
         };
         let circuits: Box<[_]> = wanted.iter().map(watch).collect();
@@ -250,6 +242,7 @@ impl Feeds {
             let feed = self.circuits.entry(name.clone()).or_default();
             feed.streams.insert(id, index);
             if !feed.is_large {
+                // The new stream can make the fleet large. Clients without a stream count too.
                 feed.update_size(&mut self.streams, self.shares.syncing(name));
             }
         }
@@ -278,11 +271,13 @@ impl Feeds {
         self.memory.shrink(freed);
     }
 
+    /// The numbers of this node's clients and streams, from which it computes how often they may
+    /// report.
     pub(crate) fn crowd(&self) -> Crowd {
         self.clients.crowd(self.streams.len(), self.watched)
     }
 
-    /// The cap on all shares during a flood.
+    /// The cap on all shares during a *flood*, which is a sudden excess of samples.
     pub(crate) fn flood_share(&self) -> f64 {
         self.shares.flood_share
     }
@@ -317,6 +312,9 @@ impl Feeds {
                 if let Some(name) = &event.name
                     && let Some(feed) = self.circuits.get_mut(name)
                 {
+                    // `news` sums up what the events mean for this circuit's streams.
+                    // `has_fleet_rules` says which version of the rules the cluster uses for
+                    // suspensions.
                     let news = changed.entry(name.clone()).or_default();
                     feed.on_event(event, self.epoch, level.has_fleet_rules(), news);
                 }
@@ -327,6 +325,7 @@ impl Feeds {
         replica.read(|machine| {
             let observations = machine.observations();
             let new = observations.since(std::mem::replace(&mut self.observed, observations.end()));
+            // An observation without calls comes from a decision, and not from a report.
             let decided = new.filter(|seen| seen.is_shedding && seen.calls.is_none());
             for name in decided.filter_map(|seen| machine.circuit_name(seen.circuit)) {
                 changed.entry(name.clone()).or_default();
@@ -345,6 +344,7 @@ impl Feeds {
             let Some(feed) = self.circuits.get_mut(&name) else {
                 continue;
             };
+            // Compare what the streams were told to admit with what the circuit admits now.
             let told = self.shedding.get(&name).cloned().unwrap_or(Admitted::ALL);
             let admitted = if feed.is_adaptive {
                 Admitted::read(replica, &name)
@@ -356,6 +356,8 @@ impl Feeds {
             }
             self.has_trouble |=
                 news.changes_view || news.has_run || admitted != told || !news.suspended.is_empty();
+            // A failure or a new state ends a calm. Some streams learn that first and the others a
+            // moment later, unless all need a new view anyway. `calm.end` drops that delay.
             if news.has_trouble {
                 self.calm.on_trouble(&name, feed, &mut self.streams, now);
             }
@@ -363,6 +365,7 @@ impl Feeds {
                 self.calm.end(&name);
                 match news.changes_view {
                     true => feed.mark(&mut self.streams, Deliver::Now),
+                    // This wakes the streams, unless a stop only becomes slightly stricter.
                     false => feed.mark_admitted(&mut self.streams, &told, &admitted),
                 }
             }
@@ -387,7 +390,8 @@ impl Feeds {
     }
 
     /// Whether a batch is [*quiet*](crate::group): no decision depends on it, so the node can delay
-    /// it for longer. That needs three things:
+    /// it for longer. `instance` is the name that its client gives itself. A quiet batch needs
+    /// three things:
     ///
     /// - Each of its circuits has a large fleet and no run.
     /// - It has no slow call.
@@ -495,14 +499,19 @@ impl Feeds {
             let Some(feed) = self.circuits.get_mut(name) else {
                 continue;
             };
+            // Reuse the view that was built for another stream, or build one. `Context` has what
+            // only this node knows about the circuit.
             let view = feed.view.clone().filter(|view| can_share(view, known, now));
             let view = view.unwrap_or_else(|| {
                 let context = Context {
                     sampling: self.shares.sampling(name),
                     is_large: feed.is_large,
                     is_calm: self.calm.has(name),
+                    // While only some streams know that a calm has ended, they sample more.
                     is_share_raised: self.waiting.get(&**name) == Some(&true) || self.calm.is_ending(name),
                     is_strained: self.strained.contains_key(&**name),
+                    // The last event that has suspended clients. Only an older cluster needs it,
+                    // whose state does not list them.
                     suspicion: feed.suspicion.clone(),
                     changed_at: Some(feed.changed_at),
                 };
@@ -510,6 +519,7 @@ impl Feeds {
                 if view.is_strained && !context.is_strained {
                     strained.push(name.clone());
                 }
+                // Keep the view for reuse if the circuit has other streams.
                 let is_shared = feed.streams.len() > 1 && keep_view(&mut self.with_view, name);
                 (feed.view, feed.has_call_window) = (is_shared.then(|| view.clone()), view.has_call_window);
                 (feed.is_adaptive, feed.can_be_calm) = (view.is_adaptive, view.can_be_calm);
@@ -520,6 +530,8 @@ impl Feeds {
                 }
                 view
             });
+            // Adapt the view to this client, which may be suspended. `None`: the client has that
+            // view already.
             let message = known.take(name, &view, replica, &watcher.sessions, with_status);
             if known.has_suspension {
                 self.suspended.insert((id, index));
@@ -570,6 +582,7 @@ impl Feeds {
         // lasting load. `is_deciding` says that the sender is a client that obeys views.
         let is_regular = batch.is_deciding && batch.session.is_none_or(|session| session.sequence > 1);
         let regular = client.filter(|_| is_regular);
+        // `has_moved`: the client has come from another node in the last few seconds.
         let has_moved = client.is_some_and(|client| self.clients.on_report(client, is_regular, now));
         let ids = client.map_or(&[][..], |client| self.clients.streams_of(client));
         for item in &mut batch.items {
@@ -584,6 +597,8 @@ impl Feeds {
                 self.calm.on_trouble(name, feed, &mut self.streams, now);
             }
             let is_calm = self.calm.has(name);
+            // Find the client's newest stream for this circuit, and what its last view has told it.
+            // `samples` has the share, and the factor by which failures are sampled more often.
             let stream = feed.as_ref().and_then(|feed| {
                 let watched = |id| self.streams.get(id).zip(feed.streams.get(id));
                 ids.iter().rev().find_map(watched)
@@ -591,13 +606,16 @@ impl Feeds {
             let known = stream.map(|(watcher, index)| watcher.circuits[*index].known);
             let (samples, was_told_calm) =
                 known.map_or((None, false), |known| (known.samples(), known.is_calm));
+            // The rest concerns only clients that sample: those of a large fleet or of an adaptive
+            // circuit, and those without a stream.
             let samples_calls = feed.as_ref().is_some_and(|feed| feed.samples_calls());
             let is_sampled = samples_calls || (stream.is_none() && batch.is_deciding);
             if !is_sampled || !(self.shares.has(name) || is_registered(replica, name)) {
                 continue;
             }
             // The fraction of its calls that the circuit admits. `None`: the circuit is not
-            // adaptive.
+            // adaptive. `told.share` and `admitted_share` are this fraction, and not the share of
+            // samples.
             let admitted = match &feed {
                 Some(feed) => feed
                     .is_adaptive
@@ -607,8 +625,12 @@ impl Feeds {
                     circuit.map(CircuitHealth::admitted_share)
                 }),
             };
+            // The share that a new view would have. `adaptive` raises it while the circuit rejects
+            // calls, so that the number of samples stays the same.
             let current_share =
                 |shares: &Shares| shares.sampling(name).adaptive(admitted.unwrap_or(1.0)).share;
+            // The share that this client really uses is that of its stream's view, up to the cap.
+            // Without a stream, the current share is the best guess.
             let of_stream = stream
                 .zip(samples)
                 .map(|((watcher, _), (share, factor))| (share.min(watcher.max_share), factor));
@@ -625,18 +647,22 @@ impl Feeds {
                 && streams > PROMPT_STREAMS
                 && self.shares.has_spare_samples(name, now);
             if is_outdated {
+                // `consecutive` is the field with the item's samples.
                 item.details.get_or_insert_default().consecutive = Some(Summary::default());
             }
             // How many calls the item stands for depends on what is known of its client's share.
             let reported = Reported {
                 calls: match of_stream {
                     _ if is_outdated => 0.0,
+                    // Samples show too few calls now, so count all calls, rejected ones too.
                     _ if is_calm || admitted.is_some_and(|admitted| admitted < 1.0) => {
                         self.shares.wanted_calls(item, now)
                     }
                     // The client has sampled nothing during the calm. So its item sums up a long
                     // time, and says nothing about the current calls a second.
                     _ if was_told_calm && admitted.is_none() => 0.0,
+                    // The share is known, so the calls follow from the samples. Otherwise the
+                    // item's own count of calls is used, within a bound.
                     Some((_, factor)) => sampling::estimated_calls(item, share, factor),
                     None => sampling::stated_calls(item, share),
                 },
@@ -664,9 +690,13 @@ impl Feeds {
                 details.calls_per_pick = calls_per_pick(share);
             }
             if was_told_calm && admitted.is_none() {
+                // A client can count quick failures in a row as samples. During a calm they must
+                // not count for the run, because the successes between them are unknown.
                 calm::unsample_burst(item);
             }
         }
+        // The response tells the client `max_share`. Its streams also note the session of the
+        // report, because a suspension names its client by that id.
         for id in ids {
             if let Some(watcher) = self.streams.get_mut(id) {
                 watcher.max_share = max_share;
@@ -715,6 +745,7 @@ impl Feeds {
             });
         }
         self.clients.expire(keep, now);
+        // `crowd().syncing` is the number of this node's clients without a stream.
         for name in self.shares.tick(self.crowd().syncing, keep, is_stalled, now) {
             if let Some(feed) = self.circuits.get_mut(&name) {
                 on_new_load(feed, &name, &self.shares, &mut self.streams);
@@ -722,6 +753,7 @@ impl Feeds {
         }
         self.calm
             .tick(&mut self.circuits, &mut self.streams, &self.shares, now);
+        // Only a circuit with enough calls gains anything from a calm.
         for name in self.shares.in_use(now) {
             if let Some(feed) = self.circuits.get_mut(name) {
                 self.calm

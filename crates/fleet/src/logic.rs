@@ -105,6 +105,8 @@ impl<S: LocalState> FleetLogic<S> {
 
     /// Adapts the shares to the traffic. Call this method at intervals of [`TICK`](crate::TICK).
     pub fn tick(&self, has_quorum: bool, now: Instant) {
+        // `keep` is how long a client without a stream still counts after its last report. While
+        // the cluster is slow, clients report fewer calls than they make, so no share may rise.
         let (keep, is_slow) = {
             let pace = self.pace.lock();
             (pace.syncing_time(), pace.is_slow(now))
@@ -132,6 +134,9 @@ impl<S: LocalState> FleetLogic<S> {
             self.hurry.wake_by_ref();
         }
         let mut pace = self.pace.lock();
+        // `crowd` has the numbers of clients and streams. `flood_share` is the cap on all shares
+        // while too many samples arrive. A *calm* circuit has had no failure for a while, so its
+        // clients can report less often.
         (pace.crowd, pace.flood_share) = (feeds.crowd(), feeds.flood_share());
         pace.has_calm = feeds.has_calm();
         result
@@ -147,6 +152,8 @@ impl<S: LocalState> FleetLogic<S> {
         now: Instant,
     ) -> Report {
         let max_share = self.pace(now).max_share;
+        // A batch is *quiet* if no decision depends on it, and *calm* if its circuits have also had
+        // no failure for a while. Such batches can wait for longer.
         let (is_quiet, is_calm) = self.change_feeds(|feeds| {
             feeds.count_calls(&self.replica, instance, &mut batch, max_share, now);
             let is_quiet = options.can_wait && feeds.is_quiet(instance, &batch);
@@ -158,6 +165,7 @@ impl<S: LocalState> FleetLogic<S> {
             self.replica
                 .read(|machine| machine.extend_certain_runs(&mut batch.items));
         }
+        // An overloaded node refuses the reports with the lowest priority first.
         let priority = Priority::of(&batch, options.can_wait);
         let delay = if options.can_wait {
             self.pace.lock().count_report(&batch, is_quiet, is_calm, now)
@@ -165,6 +173,8 @@ impl<S: LocalState> FleetLogic<S> {
             Duration::ZERO
         };
         if !delay.is_zero() {
+            // Delayed reports go into one log entry. Their outcomes may then be recorded together,
+            // in fewer events.
             for item in &mut batch.items {
                 item.details.get_or_insert_default().shares_events = true;
             }
@@ -203,7 +213,7 @@ impl<S: LocalState> FleetLogic<S> {
             .take(&wanted.name, &view, &self.replica, sessions, with_status)
     }
 
-    /// The pace in the response to a `Sync`.
+    /// The pace in the response to a `Sync`, the request with which a client reports.
     pub fn pace(&self, now: Instant) -> v1::Pace {
         self.pace.lock().message(now)
     }
@@ -232,6 +242,8 @@ impl<S: LocalState> FleetLogic<S> {
                 .available_to(name, session, now)
                 .filter(|own| !own.available)?;
             let is_retry = permit.is_some_and(|permit| machine.has_permit(name, permit));
+            // `available_to` has refused this client. If a permit is free for others, this client
+            // must let them probe first.
             let is_barred = machine.available(name, now)?.available;
             (!is_retry && (is_large || is_barred)).then(|| (refused.into(), machine.revision()))
         })

@@ -118,6 +118,8 @@ const FLOOD_TIME: Duration = Duration::from_secs(4);
 /// The clients and the load of this node.
 #[derive(Debug)]
 pub(crate) struct Pace {
+    /// The numbers of clients with a stream (`watching`) and without one (`syncing`), of `streams`,
+    /// and of the circuits of all streams together (`watched`).
     pub(crate) crowd: Crowd,
     /// The `max_share` during a flood of samples.
     pub(crate) flood_share: f64,
@@ -160,6 +162,7 @@ impl Pace {
         let has_samples = batch.items.iter().any(sampling::has_samples);
         if has_samples {
             self.samples.add(1.0, now);
+            // The sum is the node's budget of samples a second for all circuits. More is a flood.
             if self.samples.at(now) > BUSY_SAMPLES + QUIET_SAMPLES {
                 self.flood_until = now + FLOOD_TIME;
             }
@@ -213,6 +216,7 @@ impl Pace {
                 1.0
             },
             heartbeat_ms: HEARTBEATS.interval_ms(self.watchers()),
+            // Clients spread their reconnections over this time.
             spread_ms: RECONNECTS.interval_ms(self.watchers()),
             keep_ms: 0,
         }
@@ -295,6 +299,9 @@ mod tests {
             pace.crowd.watched = clients * circuits;
             pace.of_stream(0, now).keep_ms
         };
+        // Each pair has the clients and the circuits of each. The first fleet is small, and the
+        // second has few circuits. 20 * 50 circuits at 2,000 a second take 500 ms. The last fleet
+        // gets the longest interval.
         let fleets = [(8, 1000), (5000, 16), (20, 50), (83, 200)];
         assert_eq!(fleets.map(keep_ms), [0, 0, 500, 3500]);
     }
@@ -305,6 +312,7 @@ mod tests {
     fn a_calm_slows_down_only_the_clients_with_a_stream() {
         let now = Instant::now();
         let mut pace = Pace::new(now);
+        // 120 clients at 12 reports a second give 10 s, and at 25 a second 4.8 s.
         (pace.crowd.watching, pace.has_calm) = (120, true);
         assert_eq!(
             (pace.of_stream(0, now).report_ms, pace.message(now).report_ms),
@@ -327,10 +335,12 @@ mod tests {
             };
             pace.message(now).report_ms
         };
+        // A small fleet gets no interval, 300 / 25 is 12 s, and 20 s is the longest interval.
         assert_eq!(
             [3, 300, 30_000].map(|clients| report_ms(clients, 5)),
             [0, 12_000, 20_000]
         );
+        // A latency of 400 ms doubles the 12 s. The interval grows at most fourfold.
         assert_eq!(
             [400, 9000].map(|latency| report_ms(300, latency)),
             [24_000, 48_000]

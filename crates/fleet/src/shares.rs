@@ -72,6 +72,7 @@ pub(crate) struct Shares {
 /// What clients report of one circuit to this node.
 #[derive(Debug)]
 struct Load {
+    /// The calls a second, as a short moving average (`recent`) and as a long one.
     calls: CallRate,
     /// How many items with samples arrive in a second.
     samples: Rate,
@@ -153,8 +154,8 @@ impl Shares {
         (self.circuits.get(name)).map_or(0.0, |load| load.calls.recent.at(now))
     }
 
-    /// The circuits that have been measured for long enough, and have at least [`IN_USE_RATE`]
-    /// calls a second.
+    /// The circuits that have been measured for as long as the short average looks back, and have
+    /// at least [`IN_USE_RATE`] calls a second.
     pub(crate) fn in_use(&self, now: Instant) -> impl Iterator<Item = &CircuitName> {
         let is_in_use =
             move |load: &Load| load.since + MEMORY <= now && load.calls.recent.at(now) >= IN_USE_RATE;
@@ -235,6 +236,8 @@ impl Shares {
                 (_, wanted) => busy.push(wanted),
             }
         }
+        // Divide each budget. The result is the most samples a second that one circuit gets. A
+        // circuit that wants less gets all that it wants, and the others divide the rest equally.
         let quiet_limit = sampling::fair_limit(quiet, QUIET_SAMPLES);
         let busy_limit = sampling::fair_limit(busy, BUSY_SAMPLES);
         let (mut changed, mut rates) = (Vec::new(), Vec::new());
@@ -243,16 +246,21 @@ impl Shares {
             let is_quiet = load.calls.recent.at(now) <= wanted;
             let samples = wanted.min(if is_quiet { quiet_limit } else { busy_limit });
             if is_stalled && load.sampling.share < 1.0 {
+                // Assume at least the calls for which the current share is right.
                 load.calls.recent.raise_to(samples / load.sampling.share, now);
             }
             let (calls, clients) = (load.calls.recent.at(now), load.syncing.len());
             load.syncing.retain(|(_, at)| now < *at + keep);
+            // With many streams, each new share costs many views. So such a circuit uses the long
+            // average, which changes less often.
             let steady = load.calls.tick(load.sampling.share, now);
             let estimate = if load.streams >= SAVING_STREAMS {
                 (steady - RATE_MARGIN).max(0.0)
             } else {
                 calls
             };
+            // `update` sets the share to `samples / estimate`, unless the change is so small that
+            // it may be noise.
             if load.sampling.update(estimate, samples) || load.syncing.len() != clients {
                 changed.push(name.clone());
             }
@@ -275,6 +283,7 @@ mod tests {
         CircuitName::new(None, &number.to_string()).unwrap()
     }
 
+    /// An item with a sample that stands for this many calls.
     fn sampled(calls: f64) -> Reported {
         Reported {
             calls,
@@ -287,6 +296,7 @@ mod tests {
     #[test]
     fn busy_circuits_leave_the_share_of_a_quiet_one_alone() {
         let (mut shares, mut now) = (Shares::new(), Instant::now());
+        // For 10 s, circuit 0 has 10 calls a second, and 200 others have 10,000 each.
         for _ in 0..40 {
             now += TICK;
             shares.count(&name(0), &sampled(2.5), now);
@@ -314,6 +324,7 @@ mod tests {
                     streams,
                     ..sampled(share.recip())
                 };
+                // Divide the tick into 16 steps, each of which has a sample with this probability.
                 let chance = rate * share * TICK.as_secs_f64() / 16.0;
                 for _ in (0..16).filter(|_| random.random_bool(chance)) {
                     shares.count(&name, &item, now);
@@ -341,6 +352,7 @@ mod tests {
     fn a_flood_lowers_the_share_before_the_next_tick() {
         let (mut shares, now) = (Shares::new(), Instant::now());
         let (mut calls, mut reports) = (0.0, 0);
+        // 25,000 calls come within one tick. At the first share of 1, each would be a report.
         while calls < 25_000.0 {
             let stands_for = shares.sampling(&name(0)).share.recip();
             shares.count(&name(0), &sampled(stands_for), now);

@@ -103,7 +103,7 @@ pub(crate) struct View {
     pub(crate) can_be_calm: bool,
     /// Whether the circuit is calm.
     is_calm: bool,
-    /// See [`Known::only_samples`].
+    /// Whether the view asks its clients to send nothing at once but samples.
     only_samples: bool,
     pub(crate) built_at: Instant,
 }
@@ -217,6 +217,7 @@ impl Known {
         let suspended = view.suspended(replica, name, sessions);
         (self.has_suspension, self.is_calm) = (suspended.is_some(), view.is_calm);
         self.only_samples = view.only_samples && suspended.is_none();
+        // A suspended or exempt client gets a view of its own. All others get the common one.
         let own = suspended.or_else(|| view.exempted(sessions));
         if self.has_tag(&own.as_ref().unwrap_or(&view.message).tag) {
             return None;
@@ -244,6 +245,8 @@ impl View {
     fn exempted(&self, sessions: &[u128]) -> Option<v1::CircuitView> {
         sessions.iter().find(|session| self.exempt.contains(session))?;
         let mut message = self.message.clone();
+        // This `share` is the fraction of the calls that the client may admit, and is not about
+        // samples.
         message.limit.as_mut()?.share = 1.0;
         message.tag = view::tag(&message, &self.message.tag);
         Some(message)
@@ -266,13 +269,17 @@ impl View {
             .read(|machine| machine.suspension(name, sessions, now))
             .filter(|suspension| suspension.generation == self.message.generation)?;
         let mut message = self.message.clone();
+        // If the node knows no session of the client, it cannot tell whether this client is meant.
+        // The client then looks for its own session in the suspension.
         view::suspend(&mut message, &suspension, !sessions.is_empty(), now);
         message.tag = view::tag(&message, (&self.message.tag, &suspension.sessions));
         Some(message)
     }
 }
 
-/// See [`Known::only_samples`].
+/// Whether a client with this view has nothing to send at once but samples. The view must ask for
+/// no report of each failure, slow call or `retry_after`, nor for rates. It must have no probes,
+/// and no *ramp*, which admits only a part of the calls.
 fn has_only_samples(view: &v1::CircuitView) -> bool {
     let is_sampled = |report: v1::Reporting| {
         report.share.is_some()
@@ -300,9 +307,12 @@ pub(crate) fn build(
         let mut message = view::of_machine(machine, name, now, context.is_large.then_some(sampling));
         let policy = message.status.as_ref().and_then(|status| status.policy.as_ref());
         let is_adaptive = policy.is_some_and(|policy| policy.adaptive);
+        // The clients of an adaptive circuit sample even in a small fleet.
         if is_adaptive && !context.is_large {
             message = view::of_machine(machine, name, now, Some(sampling));
         }
+        // For a window of calls, the view asks for a report after each `every_calls` calls. While
+        // the circuit is far from opening, `relax` lets clients report less often.
         let has_call_window = message.report.is_some_and(|report| report.every_calls > 0);
         let is_strained = has_call_window && (context.is_strained || call_window::is_strained(machine, name));
         if has_call_window && !is_strained {
@@ -314,6 +324,7 @@ pub(crate) fn build(
         if let Some(report) = message.report.as_mut().filter(|_| is_calm) {
             calm::reduce_samples(report);
         }
+        // An exemption changes the view's `limit`, so without one no client is exempt.
         let stopped = message.limit.and_then(|_| machine.health(name));
         let built = View {
             exempt: stopped

@@ -23,8 +23,8 @@
 //!   it has waited too long. A few overdue siblings pass without a permit.
 //! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
 //!   enough to open the circuit.
-//! - A *suspension* is the cluster's order that this client alone stops calling, because only its
-//!   calls fail.
+//! - A *suspension* is the cluster's order that only this client stops, because only its calls
+//!   fail.
 //! - The *offline breaker* is a circuit breaker in this process. It decides during a suspension,
 //!   and while the client is *offline*: it cannot reach a working cluster.
 //! - The *open period* is the time for which a circuit stays open before it admits a probe.
@@ -214,6 +214,7 @@ impl Gate {
     /// Decides about a call that can wait. `is_down` says that the client's latest attempt to reach
     /// each node has failed.
     pub fn poll(&mut self, wait: &mut Wait, is_down: bool, now: Instant) -> Next {
+        // A program's tests can set `ignores_deadlines`, so that timeouts do not shorten the waits.
         wait.limit = wait.limit.filter(|_| !self.settings.ignores_deadlines);
         if std::mem::take(&mut wait.waits_for_probe) {
             wait.since = now;
@@ -224,6 +225,8 @@ impl Gate {
             decision = match decision {
                 Ok(verdict) => return Next::Decided(self.after_wait(verdict, wait, now)),
                 Err(Need::View) => {
+                    // `effects` has the gate's requests to the rest of the client, which does the
+                    // I/O. This one asks for the view, and says how long the call can wait.
                     self.effects.needs_view = Some(wait.end(10, began + self.settings.view_timeout) - began);
                     // This time counts from the first call that has waited, and holds for all
                     // calls. If each call had its own, the program could cancel each one earlier,
@@ -259,6 +262,8 @@ impl Gate {
                 }
                 Err(Need::Answer(_)) => Ok(Err(self.reject_by_hold(now))),
                 Err(Need::Permit) if is_down => Ok(Err(self.reject(StateName::HalfOpen, now))),
+                // `begin_request` is false while enough requests are in progress, and during the
+                // pause after a refusal. The call then gets no permit without asking.
                 Err(Need::Permit) if self.probes.begin_request(self.view.max_probes(), now) => {
                     return Next::Acquire {
                         permit: PermitId(self.random.random()),
@@ -267,6 +272,8 @@ impl Gate {
                     };
                 }
                 Err(Need::Permit) => self.refuse(self.view.rejection(StateName::HalfOpen, now), began, now),
+                // A sibling first waits for the probe. Once it is overdue, it passes if it is one
+                // of the first few. Otherwise it waits on, until the probe or its own timeout ends.
                 Err(Need::Probe) => match wait.until_probe_ends(now) {
                     Some(until) => return Next::Wait(until),
                     None if self.probes.passes_overdue() => Ok(Ok(Ticket::overdue_sibling(now))),
@@ -391,6 +398,8 @@ impl Gate {
     fn end_request(&mut self, admission: &Admission, pause: Duration, now: Instant) {
         self.probes.end_request(false, now);
         self.probes.end_unanswered();
+        // The view decides again. `end_offline_calls` makes the next report say what the calls have
+        // shown while the client decided alone.
         if self.phase == Phase::HalfOpen {
             self.offline.drop_breaker();
             self.obeyed_state = self.view.state;
@@ -408,7 +417,9 @@ impl Gate {
     /// checks have the same numbers in all clients, and in docs/internals/protocol.md.
     fn decide(&mut self, inside: Inside, began: Instant, now: Instant) -> Result<Verdict, Need> {
         self.view.end_ramp(now);
-        // 1. Inside a probe.
+        // 1. Inside a probe. `shares_permit` covers inner calls that the client cannot recognize.
+        // After a probe has failed because such a call was rejected, all calls pass while a probe
+        // runs.
         if !self.allows_all() && (inside == Inside::Probe || self.probes.shares_permit()) {
             return Ok(Ok(Ticket::nested(now)));
         }
@@ -418,6 +429,8 @@ impl Gate {
             (Phase::NotRegistered, _) => Err(Need::Registration),
             // 3. Offline breaker. It also decides if the answer that should end a hold is late.
             (Phase::Offline, _) => self.offline_decision(began, now),
+            // The requests for permits get no answer. The call does not wait, but causes a request
+            // in the background, because the cluster needs a probe to close.
             (Phase::HalfOpen, _) if self.probes.is_offline(now) => {
                 if self.probes.may_request(1, now) {
                     self.effects.wants_permit |= !std::mem::replace(&mut self.probes.is_wanted, true);
@@ -432,9 +445,11 @@ impl Gate {
             (Phase::Open, _) => Ok(Err(self.reject(StateName::Open, now))),
             // 6. Half-open.
             (Phase::HalfOpen, _) => match self.probes.take_spare(Some(self.generation)) {
+                // A spare permit, whose own call has given up, goes to this call.
                 Some((permit, generation)) => {
                     Ok(Ok(self.admit(generation, HeldPermit::Cluster(permit), now)))
                 }
+                // This sibling's probe has ended. The answer to its report may close the circuit.
                 None if self.probes.awaits_report(began) => Err(Need::Probe),
                 None => Err(Need::Permit),
             },
@@ -461,6 +476,8 @@ impl Gate {
         };
         let mut rejection = self.view.reject_by_ramp(draw, now)?;
         if let Some(advice) = &self.view.shedding_rejection {
+            // Give the rejected calls times to retry one after the other, as in a queue, so that
+            // they do not all return together.
             rejection.retry_after = Some(self.backlog.push(advice, &mut self.random, now));
         }
         Some(rejection)
@@ -471,7 +488,7 @@ impl Gate {
     /// the state. `failures` counts the inner calls that have failed.
     ///
     /// The sharing must end, because all calls inside a long outer call would otherwise escape
-    /// shedding. While the fleet is stopped, one failure ends it.
+    /// shedding. While the cluster takes the dependency for down, one failure ends it.
     pub fn shares_slot(&self, generation: u64, failures: u8) -> bool {
         let is_down = self
             .view
@@ -506,6 +523,8 @@ impl Gate {
         if self.offline.breaker(now).is_none() && (hold.is_some() || self.phase != Phase::Closed) {
             self.start_offline_breaker(hold, now);
             if let Some(at) = overdue_at {
+                // Probe earlier if a breaker that knew only this client's calls would. The open
+                // period counts from the time at which the hold's answer was due.
                 self.follow_own_breaker(at, now);
             }
         }
@@ -518,6 +537,7 @@ impl Gate {
             return Ok(Ok(self.admit(self.generation, HeldPermit::None, now)));
         };
         self.obeyed_state = Some(admission.state);
+        // A *mode* is an operator's order, such as `forced_open`. It also holds offline.
         let has_mode = self.offline.breaker(now).is_some_and(|breaker| breaker.has_mode);
         if !admission.admitted {
             let mut rejection = Rejection::from(admission);
@@ -542,6 +562,8 @@ impl Gate {
         {
             return self.refuse(rejection, began, now);
         }
+        // The ticket names the breaker by its `number`, so that only this breaker counts the call's
+        // end.
         let permit = HeldPermit::OfflineBreaker {
             number: self.offline.number,
             generation: admission.generation,
@@ -559,6 +581,7 @@ impl Gate {
             self.advise(&mut rejection, now);
         }
         self.count_rejection(&rejection, began);
+        // Begin the pause that `ready_in` recommends to a consumer of a queue.
         self.back_off(&rejection, now);
         Ok(Err(rejection))
     }
@@ -575,7 +598,9 @@ impl Gate {
         rejection
     }
 
-    /// Sets the time to retry of a call that is rejected after the open period.
+    /// Sets the time to retry of a call that is rejected after the open period. Nobody knows when a
+    /// probe will succeed, so `advice` gives a time that grows while the rejections go on. The time
+    /// is never shorter than the pause before this client's next request for a permit.
     fn advise(&mut self, rejection: &mut Rejection, now: Instant) {
         rejection.retry_after = Some(self.advice.next(now).max(self.probes.rest_of_pause(now)));
     }

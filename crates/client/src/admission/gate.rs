@@ -301,6 +301,8 @@ impl Gate {
         v1::WantedCircuit {
             name: Some((&self.name).into()),
             tag: self.view.tag.clone(),
+            // The last revision at which the client had the circuit. By it, the node can tell
+            // whether somebody has unregistered the circuit since.
             seen: self.view.state.map_or(0, |_| self.view.revision),
             register: None,
         }
@@ -313,6 +315,8 @@ impl Gate {
     /// On the fast path, the owner [admits calls](super::Ticket::untimed) by itself. It counts the
     /// successes that can change no decision, and [adds their number](Gate::add_successes) later.
     pub(crate) fn fast_path(&self) -> Option<(u64, bool)> {
+        // Four things need each call: the age of a cancelled call, the watch for slow calls, a
+        // report after every so many calls, and the count of an adaptive circuit's running calls.
         let measures_calls = self.settings.drop_limit.is_some()
             || self.watched_calls.limit.is_some()
             || self.reporting.every_calls > 0
@@ -326,6 +330,7 @@ impl Gate {
         self.reporting.load
     }
 
+    /// Returns a copy of what chooses the sampled calls, for use on the fast path.
     pub(crate) fn sampler(&self) -> Sampler {
         self.sampler
     }
@@ -346,6 +351,7 @@ impl Gate {
 
     /// Whether no call would be rejected now, also if this client decides alone.
     pub(crate) fn admits_all(&mut self, now: Instant) -> bool {
+        // A view also states shedding as a ramp, so this covers both.
         let has_ramp = self.view.running_ramp(now).is_some();
         match (self.phase, self.settings.on_unreachable) {
             (Phase::Closed, _) => !self.stops_own_calls() && !has_ramp,

@@ -182,6 +182,7 @@ impl OfflineBreaker {
     ) -> Self {
         let (own, inherited) = match (own, view.policy()) {
             (Some(own), _) => (own.clone(), defaults),
+            // This policy gets a value for each option, so it needs no defaults.
             (None, Some(known)) => (without_inheritance(known), None),
             (None, None) => (Policy::default(), defaults),
         };
@@ -198,6 +199,7 @@ impl OfflineBreaker {
             is_inherited: false,
             closed: None,
         };
+        // `Bootstrap` is the first command of a new cluster, and gives the machine its settings.
         breaker.apply(Command::Bootstrap(Box::new(Bootstrap {
             defaults: inherited.map(as_defaults).unwrap_or_default(),
             limits: LIMITS,
@@ -208,6 +210,7 @@ impl OfflineBreaker {
                 inactive_threshold_ms: Some(MAX_INACTIVE_THRESHOLD_MS),
                 ..GlobalOptions::default()
             },
+            // The version of the rules. No other node has to agree, so it is the newest.
             feature_level: FeatureLevel::NEWEST,
             ..Bootstrap::default()
         })));
@@ -230,6 +233,8 @@ impl OfflineBreaker {
 
     /// Replaces the options that the program sets. The state stays.
     pub(super) fn set_policy(&mut self, policy: &Policy) {
+        // A policy can demand failures from several clients, which one process could never have.
+        // `for_one_reporter` lowers that number to 1.
         let (register, without_options) = (
             self.register(for_one_reporter(policy)),
             self.register(for_one_reporter(&Policy::default())),
@@ -249,6 +254,7 @@ impl OfflineBreaker {
             .map(drop)
     }
 
+    /// The breaker's own status, with the circuit's *condition*, such as `failing` or `down`.
     pub(super) fn status(&mut self) -> Option<CircuitStatus> {
         if self.fire_timers() {
             self.update_closed();
@@ -261,6 +267,7 @@ impl OfflineBreaker {
         Some(status)
     }
 
+    /// The command that creates the machine's circuit with this policy, or updates it.
     fn register(&self, policy: Policy) -> Command {
         Command::Register(Box::new(Register {
             registrant: Default::default(),
@@ -339,6 +346,7 @@ impl OfflineBreaker {
             && !policy.classes.values().any(|rule| *rule != ClassRule::Ignored)
             && !view.rules.classes.values().any(|rule| rule.implied)
         {
+            // Stay one failure below `max_attempts`, so that the replay cannot open the circuit.
             let failures = circuit.failure_count.min(policy.max_attempts.saturating_sub(1));
             let run = Summary::of_failures(failures.into());
             self.apply_report(run.into(), None, None);
@@ -348,6 +356,8 @@ impl OfflineBreaker {
             StateName::HalfOpen => circuit.openings_in_a_row.max(1),
             StateName::Closed => 0,
         };
+        // Replay each finished opening with an open period of 1 ms, and move the clock past it. The
+        // machine is then half-open, and has counted the openings in a row.
         for _ in 0..openings.min(MAX_OPENINGS) {
             self.open(Some(Expiry::Ms(1)), reason.clone());
             self.start_time = self.start_time.plus_ms(1);
@@ -465,6 +475,7 @@ impl OfflineBreaker {
     /// Whether no call would be rejected now.
     pub(super) fn admits_all(&self) -> bool {
         match &self.closed {
+            // Even the highest random number must pass the ramp.
             Some(closed) => closed.admit(1.0 - f64::EPSILON, self.time()).admitted,
             None => self.has_mode && self.state() == StateName::Closed,
         }
@@ -495,6 +506,7 @@ impl OfflineBreaker {
         self.closed = closed.map(|circuit| Closed {
             generation: circuit.generation,
             due_at: self.machine.next_due(),
+            // A success matters if it ends failures in a row, or if a rule counts successes.
             skips_successes: !relevance::success_matters(circuit.failure_count)
                 && !counts_successes(&circuit.policy),
             ramp: Ramp::of(&circuit),
@@ -585,6 +597,8 @@ impl OfflineBreaker {
 }
 
 impl Closed {
+    /// Admits a call unless the ramp rejects it. `draw` is a random number from 0 to less than 1,
+    /// and the call passes if it is below the ramp's current share.
     fn admit(&self, draw: f64, now: ClusterTime) -> Admission {
         let rejection = self.ramp.and_then(|ramp| ramp.reject(draw, now, self.generation));
         rejection.unwrap_or(Admission {

@@ -106,6 +106,7 @@ impl PendingOutcomes {
         // failure whose name does not fit needs a new item.
         let loses_rule = matches!(rule, Some(FailureRule::Class(_) | FailureRule::Ignored))
             && (self.items.back()).is_some_and(|last| !last.can_name(outcomes.class.as_ref()));
+        // An item also has room for only a few different sets of facts.
         let loses_facts = self
             .items
             .back()
@@ -116,6 +117,9 @@ impl PendingOutcomes {
             }
             _ => false,
         };
+        // The outcomes join the last item if they can. They cannot if that item is a probe's, has
+        // another generation, or is full. Nor can they if it already states its calls for the rates
+        // (`has_sample`), because it is then ready to be sent.
         if !is_separate
             && let Some(last) = self.items.back_mut()
             && last.permit.is_none()
@@ -123,6 +127,8 @@ impl PendingOutcomes {
             && !last.has_sample()
             && last.has_room(&outcomes.summary)
         {
+            // `effects` has the client's metrics. A slow call was counted there when it became
+            // slow.
             if !outcomes.ends_slow_call {
                 effects.outcomes += outcomes.summary.calls();
             }
@@ -168,6 +174,7 @@ impl PendingOutcomes {
     /// is offline. The cluster counts outcomes at the time of their report. So without this, the
     /// scattered failures of ten minutes would open the circuit together.
     pub(super) fn end_window(&mut self, policy: &EffectivePolicy, now: Instant) {
+        // Only the rules for a number of failures and for a rate have a window.
         if policy.failure_count_threshold == 0 && !relevance::has_rate_rules(policy) {
             return;
         }
@@ -196,6 +203,7 @@ impl PendingOutcomes {
         let is_stale =
             |item: &PendingItem| item.permit.is_none() && item.generation == Some(STALE_GENERATION);
         let mut joined: VecDeque<PendingItem> = VecDeque::new();
+        // A joined item can lose classes and facts. That is accepted only if the queue is long.
         let is_crowded = self.items.len() >= MAX_SEPARATE;
         for item in self.items.drain(..) {
             if let Some(last) = joined.back_mut()
@@ -250,6 +258,8 @@ mod tests {
         }
 
         fn add(&mut self, outcomes: Outcomes) {
+            // Find the failure's rule as the client does, from the cluster's message for this
+            // policy.
             let mut status = status(StateName::Closed, 1, 1);
             status.policy = self.policy.clone();
             let view = view(&status);
@@ -292,6 +302,8 @@ mod tests {
             test.fail(class);
             test.add(Outcome::Success.into());
         }
+        // "timeout" and "reset" each have a count of their own. A 503 and the two failures without
+        // a class have the general rule. 404 and 409 are both ignored.
         let expected = [
             named(["timeout"], 2),
             named(["reset"], 1),
@@ -312,6 +324,7 @@ mod tests {
             .into_iter()
             .for_each(|class| test.fail(class));
         assert_eq!(test.items(), [named(["502", "503"], 2), named(["400"], 1)]);
+        // An item has room for only a few names, so these 50 statuses need several items.
         (500..550).for_each(|status| test.fail(&status.to_string()));
         assert_eq!(
             test.items().iter().map(|(names, _)| names.len()).sum::<usize>(),
@@ -322,6 +335,8 @@ mod tests {
     #[test]
     fn a_failure_that_asks_to_wait_ends_its_item_if_the_policy_honors_that() {
         for (honors, items) in [(false, 1), (true, 3)] {
+            // With `honor_retry_after`, the plain failure and each "busy" begin an item of their
+            // own.
             let mut test = Test::new();
             test.policy.honor_retry_after = honors;
             test.fail("");
@@ -382,6 +397,7 @@ mod tests {
         assert_eq!((items.len(), items[0].generation), (1, Some(STALE_GENERATION)));
         let details = items[0].details.as_ref().unwrap();
         assert_eq!(details.classes, [("400".into(), 2), ("503".into(), 1)]);
+        // Facts are grouped by class, with the newest group last: one 503, and two 400s.
         let facts: Vec<_> = details.facts.iter().map(|group| group.failures).collect();
         assert_eq!(facts, [1, 2]);
     }

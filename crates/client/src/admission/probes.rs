@@ -83,7 +83,8 @@ pub(super) struct Probes {
     report: Option<bool>,
     /// Whether the client has rejected a call beside its current probes.
     has_rejected: bool,
-    /// Decides whether siblings wait.
+    /// Decides whether siblings wait. It sees each rejected sibling and the end of each probe, and
+    /// looks for a program that cancels its probe after such a rejection.
     siblings: Siblings,
     /// The overdue siblings that have passed beside the newest probe.
     passed: u8,
@@ -100,6 +101,7 @@ impl Probes {
         if may_begin {
             self.asked_at.get_or_insert(now);
         }
+        // This is the first request for a new probe. Earlier rejections cannot end that probe.
         if may_begin && self.requests + self.running == 0 {
             self.has_rejected = false;
             self.siblings.forget_rejections();
@@ -123,6 +125,7 @@ impl Probes {
             .offline_at
             .or(offline_at.filter(|at| why != NoAnswer::Cancelled || *at <= now));
         if self.is_offline(now) {
+            // Background requests are a second apart.
             self.pause_until(now + MAX_PAUSE);
         }
     }
@@ -217,6 +220,8 @@ impl Probes {
     /// Notes that a probe has ended in this way.
     pub(super) fn end(&mut self, end: ProbeEnd, admitted_at: Instant, now: Instant) {
         self.siblings.on_probe_end(end, admitted_at, now);
+        // `Rejected`: the probe has failed because some half-open circuit rejected a call inside
+        // it. If this circuit has rejected a call meanwhile, it has probably been this one.
         self.shares_permit |= end == ProbeEnd::Rejected && self.has_rejected;
         self.running = self.running.saturating_sub(1);
         if self.running == 0 {
@@ -264,16 +269,20 @@ impl Probes {
     pub(super) fn on_refused_call(&mut self, began: Instant, now: Instant) -> bool {
         self.has_rejected |= self.running > 0;
         if self.siblings.wait() {
+            // The call waits if a probe may begin soon, has just begun, or has its report on the
+            // way.
             return self.requests > 0 || self.is_sibling(began) || self.awaits_report(began);
         }
         if self.is_sibling(began) {
+            // If the program now cancels the probe, this rejection is the likely cause.
             self.siblings.on_rejection(began, now);
         }
         false
     }
 
     /// Notes that the program's fallback for a rejected call begins, or has failed. `began` is when
-    /// that call began.
+    /// that call began. If a fallback answers the call, the program sees no error, so that
+    /// rejection cannot be why it cancels the probe.
     #[cfg(feature = "macros")]
     pub(super) fn on_fallback(&mut self, began: Instant, has_failed: bool) {
         if self.is_sibling(began) {
@@ -281,6 +290,8 @@ impl Probes {
         }
     }
 
+    /// Whether a call that began at this time is a sibling: of the running probe, or of the probe
+    /// whose permit is being requested.
     fn is_sibling(&self, began: Instant) -> bool {
         if self.is_running() {
             self.was_young_at(began)

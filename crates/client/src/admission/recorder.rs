@@ -23,8 +23,6 @@
 //!   state.
 //! - An *item* is one entry of a report to the cluster. It sums up calls of one circuit and one
 //!   generation.
-//! - A *batch* is one request that reports outcomes. It is *in flight* until the cluster answers
-//!   it, and only then does the client send the next one.
 //! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
 //!   cluster's permission for one probe.
 //! - A *run* is a sequence of consecutive failures of this client that one rule of the policy
@@ -37,11 +35,8 @@
 //! - The *offline breaker* is a circuit breaker in this process. It decides while the client is
 //!   *offline*, which means that it cannot reach a working cluster. It also decides during a
 //!   *suspension*, in which the cluster stops this client alone because only its calls fail.
-//! - The *window* of a policy is the recent calls that its rules for a rate or a number of failures
-//!   look at. It is a time, such as 10 s, or a number of calls.
 //! - A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`,
 //!   even if it never ends.
-//! - A *mode* is an operator's order that overrules the policy, such as `forced_open`.
 
 pub(super) mod own_rate;
 pub(super) mod rate_sample;
@@ -78,9 +73,9 @@ pub(super) struct Counted {
 }
 
 impl Gate {
-    /// Passes the waiting items to `take`, in order. `take` returns whether it has room for another
-    /// item. This method returns false if items are left, and the caller must then call it again
-    /// for the next batch.
+    /// Passes the waiting items to `take`, in order, to fill a *batch*: one request that reports
+    /// outcomes. `take` returns whether the batch has room for another item. This method returns
+    /// false if items are left, and the caller must then call it again for the next batch.
     pub fn take_items(
         &mut self,
         kind: ReportKind,
@@ -89,15 +84,24 @@ impl Gate {
     ) -> bool {
         self.collect(now);
         if self.reporting.rates {
+            // The policy has a rule for a rate, and the cluster computes rates only from regular
+            // reports. So an early report becomes a regular one if the cluster needs the rate now:
+            // the view's `every_calls` calls have ended, or this client's own calls have reached
+            // the failure rate that opens the circuit (`own_rate`).
             let is_full = (1..=self.counted.calls).contains(&self.reporting.every_calls);
             let is_due = std::mem::take(&mut self.own_rate.is_due) || is_full;
             let kind = if is_due { ReportKind::Regular } else { kind };
             if kind == ReportKind::Regular {
                 self.counted.calls = 0;
             }
+            // `add_samples` has nothing to do with sampled calls. It states in each item which
+            // calls count for rates: none in an early report, and in a regular report all calls
+            // since the previous regular one.
             self.pending
                 .add_samples(kind, self.reported_generation(), &self.view);
         }
+        // An adaptive circuit adds its *load* to each item, such as the number of running calls.
+        // `calls_per_pick` tells the cluster for how many calls each sampled call stands.
         let load = self.reporting.load.then(|| self.load.report(now));
         let share = self.reporting.share.unwrap_or(1.0).min(self.max_share);
         while let Some(item) = self.pending.items.pop_front() {
@@ -110,20 +114,27 @@ impl Gate {
                 return false;
             }
         }
+        // After a time offline, one extra item tells the cluster what the calls have shown
+        // meanwhile, such as a successful probe. That can close the cluster's circuit.
         if let Some(item) = self.take_offline_item(now) {
             take(item);
         }
+        // All outcomes are in this batch now. So its answer ends a hold, and ends the wait of calls
+        // for the result of a probe.
         self.holds.on_sent();
         self.probes.on_sent();
         true
     }
 
-    /// Handles the answer to the batch in flight, which can end a hold. The views in that answer
-    /// must be applied first.
+    /// Handles the cluster's answer to the last batch, which can end a hold. The views in that
+    /// answer must be applied first. `effects.wakes` tells the owner to decide again about the
+    /// calls that wait.
     pub fn on_batch_done(&mut self) {
         self.effects.wakes |= self.probes.on_answered();
         if self.holds.on_answered() {
             self.effects.wakes = true;
+            // If the answer was late, the offline breaker has decided meanwhile. The view decides
+            // again now.
             if !self.offline.is_suspended && self.phase == Phase::Closed {
                 self.offline.drop_breaker();
                 self.obeyed_state = self.view.state;
@@ -136,6 +147,7 @@ impl Gate {
     /// `generation` is the one that has admitted these calls.
     pub(crate) fn add_successes(&mut self, successes: u64, generation: u64, now: Instant) {
         if successes > 0 {
+            // A success resets the model of a lone breaker, as in `record`.
             self.own = OwnBreaker::default();
         }
         if generation == self.generation {
@@ -182,6 +194,9 @@ impl Gate {
 
     /// Records the outcome of a call, after those of all calls that have ended before it.
     pub(super) fn record(&mut self, call: Ticket, outcomes: Outcomes, now: Instant) {
+        // `own` is not the offline breaker, and decides about no call. It is a model of a lone
+        // breaker that has seen only this client's calls. The offline breaker probes earlier if
+        // that model would. A success resets the model, and a failure counts in it below.
         if outcomes.summary.successes > 0 {
             self.own = OwnBreaker::default();
         }
@@ -189,13 +204,17 @@ impl Gate {
             return;
         }
         self.collect(now);
+        // `rule` says which rule of the policy counts a failure: the general one, or that of its
+        // class, such as `timeout`. If the policy ignores that class, `kind` is `Ignored`.
         let rule = FailureRule::of(&outcomes, &self.view.rules, &self.reporting);
         let kind = Kind::of(&outcomes.summary, rule.as_ref());
         if kind == Kind::Failure || (kind == Kind::Slow && call.is_probe()) {
             self.own.on_failure(self.view.rules.offline, now);
         }
+        // While offline, remember the call for the extra item that `take_items` sends later.
         self.follow_offline_call(call, kind, now);
         match call.permit {
+            // The call is a probe. The whole fleet waits for its outcome.
             HeldPermit::Cluster(permit) => {
                 let generation = reported(call.generation);
                 self.pending
@@ -203,6 +222,10 @@ impl Gate {
                 self.probes.on_outcome();
                 self.announce(Urgency::AtOnce);
             }
+            // These calls must not change the state. A `TotalsOnly` call has run inside a probe, or
+            // has failed after the process stood still for seconds. An `OverdueSibling` has waited
+            // too long for a probe, and has then passed without a permit. No circuit has
+            // `STALE_GENERATION`, so the cluster adds the outcome only to its statistics.
             HeldPermit::TotalsOnly | HeldPermit::OverdueSibling => {
                 let outcomes = Outcomes {
                     retry_after_ms: None,
@@ -223,6 +246,8 @@ impl Gate {
             self.counted.ignored += 1;
             return true;
         }
+        // `success_matters` is set while the next success would end consecutive failures, of this
+        // client or of others.
         let is_irrelevant =
             self.phase == Phase::Closed && self.generation == call.generation && !self.success_matters;
         if !(is_plain && is_irrelevant && outcomes.summary.successes > 0 && !outcomes.ends_slow_call) {
@@ -238,8 +263,9 @@ impl Gate {
     }
 
     /// Counts a call, and asks for a report after the view's `every_calls` calls. The cluster sets
-    /// that field if the window is a number of calls. It needs the calls in time to decide about
-    /// them. And one large report of one client would fill the whole window.
+    /// that field if the policy computes a rate from the last N calls, its *window*. The cluster
+    /// needs the calls in time to decide about them. And one large report of one client would fill
+    /// the whole window.
     fn count_in_window(&mut self) {
         if self.reporting.every_calls > 0 {
             self.counted.calls = self.counted.calls.saturating_add(1);
@@ -257,6 +283,8 @@ impl Gate {
         );
         let is_closed = self.phase == Phase::Closed;
         let has_share = is_closed && self.reporting.share.is_some();
+        // A success is sampled with the probability `share`, and a failure `failure_factor` times
+        // as often.
         let is_sampled = has_share
             && match kind {
                 Kind::Success => self.sampler.samples(1.0, &mut self.random),
@@ -265,11 +293,13 @@ impl Gate {
                     .samples(self.reporting.failure_factor, &mut self.random),
                 Kind::Slow | Kind::Ignored => false,
             };
+        // Whether this outcome can still open the circuit.
         let is_current = is_closed && self.generation == call.generation && self.view.counts_outcomes();
         // A `retry_after` can extend an opening, also if the call was admitted before it.
         if rule == Some(FailureRule::RetryAfter) {
             self.announce(Urgency::AtOnce);
         }
+        // The outcome enters its item as not sampled. A sampled one is marked afterwards.
         let outcomes = Outcomes {
             is_unsampled: has_share,
             ..outcomes
@@ -280,6 +310,8 @@ impl Gate {
             self.announce(Urgency::Early);
         }
         self.count_in_window();
+        // If this client's own calls have reached the failure rate that opens the circuit, do not
+        // wait for the next regular report.
         if is_current && self.reporting.rates && self.own_rate.check(now) {
             self.announce(Urgency::AtOnce);
         }
@@ -310,6 +342,8 @@ impl Gate {
             .breaker(now)
             .is_some_and(|breaker| breaker.is_closed());
         if let Some(policy) = self.view.policy().filter(|_| decides_alone && is_closed) {
+            // A rule for a rate or a count looks only at recent calls. So the waiting outcomes that
+            // are too old for it now count only in the statistics.
             self.pending.end_window(policy, now);
         }
         let for_cluster = if kind == Kind::Slow && self.view.rules.slow_limit.is_none() {
@@ -325,6 +359,7 @@ impl Gate {
             // next suspension.
             self.announce(Urgency::AtOnce);
         }
+        // The gate numbers its offline breakers. A newer one must not count a call of an older one.
         let is_same_breaker = self.offline.number == number;
         let Some(breaker) = self.offline.breaker(now).filter(|_| is_same_breaker) else {
             return self.follow_run(call, kind);
@@ -340,15 +375,22 @@ impl Gate {
         let transition = breaker.report(outcomes, generation, permit);
         if transition != Transition::None {
             self.obeyed_state = Some(breaker.state());
+            // Forget what belonged to the old state: the treatment of calls beside a probe, the
+            // growing `retry_after` of rejections (`advice`), and the pause that consumers of a
+            // queue are told to make (`backoff`).
             self.probes.on_transition(transition == Transition::Closed);
             self.advice.reset();
             self.backoff = None;
         }
         if transition == Transition::Opened && !has_retry_after {
+            // Probe earlier if the model of a lone breaker would. A time to retry that the
+            // dependency has stated is never shortened.
             self.follow_own_breaker(now, now);
         }
         if transition == Transition::Closed {
             if decides_alone {
+                // The dependency has recovered, so the failures that still wait must not open the
+                // cluster's circuit. They now count only in the statistics.
                 self.pending.mark_stale();
             }
             if std::mem::take(&mut self.offline.is_suspended) && !decides_alone {
@@ -363,10 +405,12 @@ impl Gate {
     /// Notes whether the outcome begins or ends consecutive failures. Asks for an early report if
     /// the outcome can change a decision of the cluster.
     fn follow_run(&mut self, call: Ticket, kind: Kind) {
-        // A mode can reject calls while the circuit is closed by its policy. Calls from before the
-        // mode still count for that state.
+        // A *mode* is an operator's order, such as `forced_open`. It can reject calls while the
+        // circuit is closed by its policy. Calls from before the mode still count for that state.
         let is_closed = self.phase == Phase::Closed || (self.phase == Phase::Open && self.view.has_mode);
         let is_counted = is_closed && self.view.counts_outcomes() && self.generation == call.generation;
+        // The view's flags `failures`, `next_success` and `slow_calls` say which outcomes the
+        // cluster wants at once.
         let reporting = self.reporting;
         let is_urgent = match kind {
             Kind::Failure if is_counted => {
@@ -392,6 +436,8 @@ impl Gate {
     /// failure must be of the current generation, and must be in an item already.
     fn count_own_failure(&mut self, failure: Outcomes, is_unsampled: bool, now: Instant) {
         let (rules, class) = (&self.view.rules, failure.class.as_ref());
+        // `hold_after` is the length of the run that begins a hold. A class of failures, such as
+        // `timeout`, can have its own length and its own run.
         let limit = rules
             .class(class)
             .map_or(rules.hold_after, |rule| rule.hold_after);
@@ -413,6 +459,7 @@ impl Gate {
             let reason = failure.reason.and_then(Reason::into_public);
             let reason = reason.unwrap_or_else(|| "the last calls of this client have failed".into());
             self.holds.begin(now + self.settings.acquire_timeout, reason);
+            // A lone breaker would have opened at this failure, so its model opens too.
             self.own.open(self.view.rules.offline, now);
         }
     }
@@ -423,7 +470,9 @@ impl Gate {
         self.has_failed = false;
     }
 
-    /// Asks the gate's owner for an early report.
+    /// Asks the gate's owner for an early report. The client sends it at once with either urgency.
+    /// With `Early`, the node of a large fleet may delay the report for a moment, to store it
+    /// together with others. With `AtOnce`, the node must not delay it.
     pub(super) fn announce(&mut self, urgency: Urgency) {
         self.effects.report = self.effects.report.max(Some(urgency));
     }
@@ -437,6 +486,7 @@ impl Gate {
         self.append(generation, outcomes, None, now);
     }
 
+    /// Adds outcomes to the waiting items, and to the failure rate of this client's own calls.
     fn append(
         &mut self,
         generation: Option<u64>,

@@ -142,6 +142,8 @@ impl Registration {
     /// circuit's policy.
     pub(super) fn local_policy(&self, is_known: bool) -> Option<&Policy> {
         let register = self.register.as_ref()?;
+        // `if_exists` says what a registration does to the policy of an existing circuit: `Update`
+        // replaces it, and `Keep` leaves it.
         let replaces = register.if_exists == IfExists::Update && self.answer != Answer::Known;
         // The cluster would refuse an invalid policy, so the offline breaker does not use it
         // either.
@@ -154,6 +156,8 @@ impl Registration {
     /// restores.
     pub(crate) fn begin(&mut self, register: Arc<Register>, follows: bool) -> Self {
         let before = self.clone();
+        // A policy that follows the deployment keeps doing so, unless the new registration asks to
+        // replace the existing policy in any case.
         let followed = before.declared == Declared::Following && register.if_exists == IfExists::Keep;
         *self = Self {
             register: Some(register),
@@ -257,6 +261,7 @@ impl Registration {
     /// Notes that the cluster has accepted or refused a registration. `followed` says whether that
     /// registration asked to follow the deployment.
     pub(crate) fn on_declared(&mut self, followed: bool) {
+        // A policy that must follow is declared only by a registration that has asked for that.
         self.is_declared |= followed || self.declared != Declared::Following;
     }
 
@@ -311,6 +316,7 @@ impl Registration {
     /// Notes that the client has created the circuit, because a call needed it.
     pub(crate) fn created_for_call(&mut self) {
         self.created_unseen |= self.answer != Answer::Known;
+        // The circuit exists now, so an unanswered registration need not be sent again.
         self.answered_later(false);
     }
 

@@ -71,6 +71,8 @@ impl Gate {
         apply_event(&mut status, event, state);
         let mut view = view_of(status, time);
         if event.subkind == Some(EventSubkind::ReporterSuspect) {
+            // The event *suspends* some clients: they alone must stop calling, because only their
+            // calls fail. The view names these clients.
             view.message.suspension = view::suspension(event, &view.message, time);
         }
         Some(view)
@@ -203,6 +205,7 @@ fn apply_event(status: &mut CircuitStatus, event: &Event, state: StateName) {
     let details = event.details.as_deref();
     let ramp_ends_at = details.and_then(|details| details.ramp_ends_at);
     let is_mode_change = event.subkind == Some(S::ModeChanged);
+    // The new underlying state, if the event changes it. During a mode, only shadow events do.
     let transition = match (event.subkind, event.kind) {
         _ if is_mode_change => None,
         (Some(S::ShadowOpened), _) => Some(StateName::Open),
@@ -222,6 +225,8 @@ fn apply_event(status: &mut CircuitStatus, event: &Event, state: StateName) {
         own.expires_at = event.expires_at;
     }
     if is_mode_change {
+        // Keep the reason of the policy's opening, and not that of the operator's old mode. Then
+        // set the new mode. `Mode::Normal` means that there is none.
         status.last_reason = underlying_reason(status).filter(|_| own.state != StateName::Closed);
         let change = details.and_then(|details| details.mode);
         status.mode = change.filter(|change| change.mode != Mode::Normal).map(|change| {
@@ -242,6 +247,7 @@ fn apply_event(status: &mut CircuitStatus, event: &Event, state: StateName) {
             (own.opened_at, own.expires_at) = (own.opened_at.or(Some(event.time)), event.expires_at);
         }
     }
+    // The status shows the times of what calls obey: the mode, or else the underlying state.
     (status.opened_at, status.expires_at) = match &status.mode {
         _ if state == StateName::Closed => (None, None),
         Some(mode) => (Some(mode.set_at), mode.ends_at),
@@ -265,6 +271,7 @@ fn apply_event(status: &mut CircuitStatus, event: &Event, state: StateName) {
 /// when a mode with an end expires.
 pub(crate) fn changes_policy(event: &Event) -> bool {
     use EventSubkind as S;
+    // These events have the same kind as a change of the policy, but leave the policy as it is.
     let is_about_calls = matches!(
         event.subkind,
         Some(
@@ -287,6 +294,7 @@ pub(crate) fn changes_policy(event: &Event) -> bool {
         )
     );
     let mode = event.details.as_ref().and_then(|details| details.mode);
+    // A mode with an end has replaced another mode, which can therefore return.
     let may_return = mode.is_some_and(|change| change.previous != Mode::Normal && change.ends_at.is_some());
     may_return || (matches!(event.kind, EventKind::Configured | EventKind::Registration) && !is_about_calls)
 }

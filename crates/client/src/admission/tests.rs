@@ -92,8 +92,9 @@ impl Test {
         self.gate.on_view(view, source, [SESSION, 0], self.now);
     }
 
-    /// Applies a view that the client has made itself. As with an older cluster, the view asks for
-    /// no holds.
+    /// Applies a view that the client has made itself from a status, an event or a reply. The
+    /// source of such views is called the *adapter*. As with an older cluster, the view asks for no
+    /// holds.
     fn adapt(&mut self, view: Option<View>) {
         if let Some(mut view) = view {
             status_views::remove_holds(&mut view.message);
@@ -150,6 +151,7 @@ impl Test {
             .on_permit(self.admission(permit), Duration::ZERO, wait, self.now)
     }
 
+    /// The cluster's answer to a request for a permit. `None` makes it a refusal.
     pub(super) fn admission(&self, permit: Option<PermitId>) -> Admission {
         Admission {
             admitted: permit.is_some(),
@@ -162,6 +164,7 @@ impl Test {
         }
     }
 
+    /// Ends a call in this way, and returns what the call counts as.
     pub(super) fn finish(&mut self, call: Ticket, ending: Ending<Outcomes>) -> CallOutcome {
         self.gate.end(call, ending, || self.stalled, self.now)
     }
@@ -193,6 +196,7 @@ impl Test {
         self.gate.take_effects().report.is_some()
     }
 
+    /// Takes all items of an early or a regular report.
     pub(super) fn report(&mut self, kind: ReportKind) -> Vec<ReportItem> {
         let mut items = Vec::new();
         let take = |item| {
@@ -381,6 +385,7 @@ fn older_messages_of_another_node_are_ignored() {
 #[test]
 fn messages_of_another_cluster_replace_the_cached_state() {
     let mut circuit = closed(9, 90);
+    // The cluster was replaced, for example from a backup, so its numbers can be lower.
     circuit.gate.accept_any_revision();
     assert!(circuit.is_fast(), "until the first message");
     circuit.on_status(&status(StateName::Open, 2, 3));
@@ -415,6 +420,7 @@ fn waiting_outcomes_are_limited_and_dropped_ones_are_counted() {
         generation += 1;
         circuit.on_status(&status(StateName::Closed, generation, generation));
     }
+    // Each generation needs an item of its own, and at most 128 items wait.
     let kept = circuit.take_items().len() as u64;
     let dropped = circuit.gate.take_effects().dropped;
     assert_eq!((kept, kept + dropped), (128, 300));
@@ -423,6 +429,7 @@ fn waiting_outcomes_are_limited_and_dropped_ones_are_counted() {
 #[test]
 fn the_view_decides_and_not_the_policy_in_its_status() {
     let mut circuit = Test::new(OnUnreachable::default());
+    // This view asks for a hold after 2 failures, and for no other early report.
     let mut streamed = view(&status(StateName::Closed, 1, 1));
     (streamed.message.hold_after, streamed.message.report) = (2, Some(Default::default()));
     circuit.update(streamed, Source::Stream);
@@ -438,6 +445,9 @@ fn the_view_decides_and_not_the_policy_in_its_status() {
 #[test]
 fn the_stream_says_how_to_report_while_it_watches() {
     let mut circuit = Test::new(OnUnreachable::default());
+    // Sends a view that asks for a regular report every `every_ms`, and returns the interval that
+    // then applies. `Sync` is the response to a report. Once a stream has sent a view, such a
+    // response no longer changes the interval. 0 means no interval.
     let mut send = |revision, every_ms, source| {
         let mut view = view(&status(StateName::Closed, 1, revision));
         view.message.report.as_mut().unwrap().every_ms = every_ms;

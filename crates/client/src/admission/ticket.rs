@@ -221,6 +221,7 @@ impl Gate {
     pub(super) fn admit(&mut self, generation: u64, permit: HeldPermit, now: Instant) -> Ticket {
         let mut call = Ticket::new(generation, permit, Some(now));
         if call.is_probe() {
+            // Calls that begin in the next moment are the siblings of this probe.
             self.probes.begin(now);
         }
         let watched = &mut self.watched_calls;
@@ -236,6 +237,7 @@ impl Gate {
     /// Gives a call its own slot or a shared one, if the circuit counts its running calls. This is
     /// the last step of each admission.
     pub(super) fn give_slot(&mut self, call: Ticket, inside: Inside, now: Instant) -> Ticket {
+        // The cluster sets `reporting.load` for an adaptive circuit.
         let is_measured = self.reporting.load && !call.permit.counts_only_in_totals();
         let slot = is_measured.then(|| match inside {
             Inside::Nothing => Slot::Own(self.load.begin(now)),
@@ -296,6 +298,8 @@ impl Gate {
         now: Instant,
     ) -> CallOutcome {
         let was_slow = self.end_watch(call, &stalled, now);
+        // `Dropped`: the program has cancelled the call. That is ignored, unless the call has run
+        // for the program's `drop_limit`. Then it counts as a timeout.
         let is_dropped = matches!(ending, Ending::Dropped);
         let drop_limit = self
             .settings
@@ -305,6 +309,8 @@ impl Gate {
             let reason = format!("dropped after more than {limit:?} without a result");
             ending = Ending::Failure(Outcomes::failure(&reason, Some(class::TIMEOUT), None));
         }
+        // Free the slot, and note the duration for the load. A failure's *facts* are the details by
+        // which the cluster judges it. They get the duration too.
         if let Some((slot, took)) = call.slot.and_then(|slot| Some((slot, call.age(now)?))) {
             if let Slot::Own(period) = slot {
                 self.load.end(period, took, &mut self.random);
@@ -332,6 +338,8 @@ impl Gate {
             }
         }
         if call.is_probe() {
+            // Calls may wait for this probe, so they must be decided again. `probes.end` learns
+            // from the way in which the probe has ended whether later siblings must wait.
             self.effects.wakes = true;
             let end = match ending {
                 Ending::Success => ProbeEnd::Success,
@@ -359,6 +367,8 @@ impl Gate {
                 if was_paused {
                     call.permit = HeldPermit::TotalsOnly;
                 }
+                // The policy can ignore a class of failures, such as `404`. The failure is still
+                // reported with its class.
                 match self.view.rules.class(failure.class.as_ref()) {
                     Some(rule) if rule.ignored => (CallOutcome::Ignored, failure),
                     _ => (CallOutcome::Failure, failure),

@@ -25,16 +25,9 @@
 //!   enough to open the circuit.
 //! - *Shedding* is how an adaptive circuit rejects calls without opening: it admits only a share of
 //!   them, or limits how many run at a time.
-//! - A *session* is the random id under which a client reports. The cluster tells clients apart by
-//!   it.
 //! - A *status* is the cluster's full description of a circuit, with its state and its policy.
 //! - The *rules* of a view are what the client must know of the policy, such as the number of
 //!   failures that begins a hold.
-//! - A *ramp* admits a rising fraction of the calls after the circuit has closed.
-//! - The *own breaker* is a model of a breaker that knows only the calls of this process. It
-//!   decides about no call. The offline breaker can probe earlier if that model would.
-//! - The *pace* is a set of values with which a node slows down all its clients, so that a large
-//!   fleet does not overload it.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -68,8 +61,9 @@ pub enum Source {
 impl Gate {
     /// Applies a view. It replaces the cached view, unless the cached one is newer.
     ///
-    /// `sessions` has the client's current session and the one before it, or 0 for none. A
-    /// suspension in the view applies to this client if it names one of them.
+    /// A *session* is the random id under which a client reports. `sessions` has the client's
+    /// current session and the one before it, or 0 for none. A suspension in the view applies to
+    /// this client if it names one of them.
     pub fn on_view(&mut self, view: View, source: Source, sessions: [u128; 2], now: Instant) {
         let (mut new, view) = (CachedView::of(&view, now), view.message);
         let cached = &self.view;
@@ -86,6 +80,8 @@ impl Gate {
         }
         let is_older = new.revision < cached.revision || new.generation < cached.generation;
         if is_missing && !is_older && cached.state.is_some() {
+            // If somebody has deleted the circuit on purpose, the client must not register it
+            // again.
             self.registration.on_missing(view.unregistered);
         }
 
@@ -113,6 +109,7 @@ impl Gate {
         if source != Source::Sync || (new.state, new.generation) != (cached.state, cached.generation) {
             self.probes.end_pause();
         }
+        // Outcomes that are only counted so far still belong to the old generation.
         self.collect(now);
         if let Some(reporting) = view.report
             && (source == Source::Stream || !(is_older || follows_stream))
@@ -122,6 +119,8 @@ impl Gate {
         }
 
         let may_suspend = view.generation == new.generation && !new.has_mode;
+        // A limit of shedding can also allow only so many calls a second, by a bucket of tokens.
+        // The bucket is filled at the old rate up to now, and then fitted to the new limit.
         self.load.refill(self.view.limit.as_ref(), now);
         self.load.refill(new.limit.as_ref(), now);
         self.view = new;
@@ -135,7 +134,8 @@ impl Gate {
     }
 
     /// Sets the largest fraction of its calls that the client may *sample*. Sampled calls are
-    /// chosen at random and reported at once. `max_share` comes from the node's pace.
+    /// chosen at random and reported at once. `max_share` comes from the node's *pace*, the values
+    /// with which it slows down all its clients so that they do not overload it.
     pub fn set_max_share(&mut self, max_share: f64) {
         self.max_share = max_share;
         self.sampler
@@ -189,6 +189,8 @@ impl Gate {
     pub(crate) fn accept_any_revision(&mut self) {
         self.registration.on_removed();
         self.defaults = None;
+        // Forget a mode that a node of the old cluster has stated, and what the calls have shown
+        // while the client was offline.
         (self.heard_mode, self.offline_calls) = Default::default();
         (
             self.view.revision,
@@ -210,6 +212,7 @@ impl Gate {
             && let Some(policy) = self.declared_policy()
             && let Some(breaker) = self.offline.breaker(now)
         {
+            // The policy also says after which time a running call counts as slow.
             breaker.set_policy(&policy);
             self.watched_calls.set_limit(breaker.slow_call_duration(), now);
         }
@@ -224,6 +227,8 @@ impl Gate {
             // A standalone client runs without any cluster. It ignores `adaptive`, so its policy
             // needs no adaptation.
             true => own.clone(),
+            // The offline breaker cannot adapt. So for an adaptive policy, `as_declared` gives it a
+            // short, fixed time to stay open.
             false => as_declared(own, self.defaults.as_deref()),
         })
     }
@@ -254,15 +259,19 @@ impl Gate {
         let mut breaker = OfflineBreaker::new(&self.name, &self.view, own.as_ref(), defaults, seed, now);
         if let Some((ends_at, reason)) = opening {
             breaker.suspend(ends_at, reason);
+            // `advice` is the growing `retry_after` of calls that are rejected while a probe is
+            // due. Each opening lets it begin again.
             self.advice.reset();
         }
         self.watched_calls.set_limit(breaker.slow_call_duration(), now);
         self.offline.set_breaker(breaker);
+        // A mode holds offline too, so the breaker gets the newest one that is known.
         self.follow_mode(now);
     }
 
-    /// Shortens the time for which the offline breaker stays open, if the own breaker would probe
-    /// earlier. That time counts from `began`.
+    /// Shortens the time for which the offline breaker stays open, if the *own breaker* would probe
+    /// earlier. That time counts from `began`. The own breaker, `own`, decides about no call. It is
+    /// a model of a breaker that knows only the calls of this process.
     pub(super) fn follow_own_breaker(&mut self, began: Instant, now: Instant) {
         if let Some((breaker, rules)) = self.offline.breaker(now).zip(self.view.rules.offline) {
             let passed = now.saturating_duration_since(began);
@@ -279,6 +288,7 @@ impl Gate {
             return;
         }
         (self.offline.is_suspended, self.offline.suspended_at) = (true, suspension.revision);
+        // This client's own calls fail, so the own breaker would be open too.
         self.own.open(self.view.rules.offline, now);
         let mut text = "only the calls of this client fail".to_owned();
         if let Some(reason) = &suspension.reason {
@@ -303,12 +313,18 @@ impl Gate {
     /// The caller must call `collect` first. Some outcomes are only counted so far, and `collect`
     /// files them under the old generation, before this method changes it.
     fn obey_view(&mut self, now: Instant) {
+        // Forget a finished *ramp*, the time after a closing in which a rising share of calls
+        // passes.
         self.view.end_ramp(now);
         self.pending.end_offline();
+        // `own_rate` is the failure rate of this client's calls. It begins anew with each
+        // generation.
         self.own_rate
             .set_rules(self.view.rules.offline, self.view.generation);
         let is_new_generation = self.view.generation != self.generation;
         if is_new_generation {
+            // This client's failures in a row, and its treatment of the calls beside a probe,
+            // belong to the old state.
             self.end_own_runs();
             self.probes
                 .on_transition(self.view.state == Some(StateName::Closed));
@@ -328,6 +344,8 @@ impl Gate {
         if is_new_generation || view.state != Some(StateName::HalfOpen) {
             self.probes.end_unanswered();
         }
+        // The offline breaker stays during a hold or a suspension, and while the requests for
+        // permits get no answer.
         if !self.stops_own_calls() && !self.probes.is_offline(now) {
             self.offline.drop_breaker();
             self.obeyed_state = view.state;
@@ -343,12 +361,16 @@ impl Gate {
         let ends_run = self.has_failed || self.reporting.next_success;
         self.success_matters = self.phase == Phase::Closed && view.counts_outcomes() && ends_run;
         self.watched_calls.set_limit(view.rules.slow_limit, now);
+        // The circuit exists, but the program may still have to tell the cluster its policy.
         self.effects.registers |= view.state.is_some() && self.registration.on_registered();
         (self.effects.has_view, self.effects.wakes) = (true, true);
         self.follow_mode(now);
         if !self.probes.is_offline(now) {
+            // If the circuit is not closed, the next report says what the calls have shown while
+            // the client was offline. A successful probe of that time can close the circuit.
             self.end_offline_calls();
         }
+        // After a rejection, consumers of a queue are told to pause. End that if its cause is gone.
         self.review_backoff(now);
     }
 }

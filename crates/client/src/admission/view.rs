@@ -121,7 +121,7 @@ pub(super) struct CachedView {
 /// What the cluster wants the client to tell a caller whose call shedding rejects.
 #[derive(Clone, Debug)]
 pub(super) struct SheddingRejection {
-    /// Whether the fleet is stopped, so that only a trickle of calls passes.
+    /// Whether the cluster takes the dependency for down, so that only very few calls pass.
     pub(super) is_down: bool,
     /// The base time after which the caller should retry.
     pub(super) retry_after: Duration,
@@ -222,6 +222,7 @@ impl Ramp {
 }
 
 impl Rules {
+    /// Copies the rules from a view. A `slow_ms` of 0 means that no call is slow.
     fn of(view: &v1::CircuitView) -> Self {
         Self {
             hold_after: view.hold_after,
@@ -233,6 +234,7 @@ impl Rules {
 
     /// The rule of a class of failures, if it has one of its own.
     pub(super) fn class(&self, class: Option<&Name>) -> Option<v1::ViewClass> {
+        // With `true`, a status such as 503 also finds the rule of its range, `5xx`.
         class_entry(&self.classes, class?, true).map(|(_, rule)| *rule)
     }
 
@@ -359,6 +361,7 @@ impl CachedView {
     pub(super) fn running_ramp(&self, now: Instant) -> Option<(Ramp, ClusterTime)> {
         let (ramp, arrived_at) = self.ramp?;
         let age_ms = u64::try_from(now.saturating_duration_since(arrived_at).as_millis()).unwrap_or(u64::MAX);
+        // The view has only durations. So the times here count from the ramp's start.
         let now = ClusterTime::ZERO.plus_ms(ramp.elapsed_ms.saturating_add(age_ms));
         let ramp = Ramp {
             began_at: ClusterTime::ZERO,

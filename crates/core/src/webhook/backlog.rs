@@ -174,6 +174,7 @@ impl Webhook {
     /// Drops a change and counts it in the gap. If it ends an incident whose start the receiver may
     /// have, it goes to the kept ends instead.
     fn discard(&mut self, change: &Change, sent_until: Option<ClusterTime>, level: FeatureLevel) {
+        // The receiver *awaits* the end of an incident whose start it may have got.
         let is_awaited = change
             .incident()
             .is_some_and(|incident| incident.ended_at.is_some() && Some(incident.started_at) <= sent_until);
@@ -187,6 +188,8 @@ impl Webhook {
             }
         }
         self.missed = self.missed.saturating_add(1);
+        // If an awaited end is lost, the gap says so, and then causes a notice. `with` joins the
+        // new gap and the earlier one.
         let keeps_ends = level.webhooks_follow_incidents() && !is_awaited;
         self.gap = Some(Gap::of(change, keeps_ends).with(self.gap));
     }
@@ -231,6 +234,9 @@ impl Webhook {
                 self.finish(&message, now);
                 (self.failing, self.delivered_at) = (None, Some(now));
             }
+            // The receiver has refused this number of `changes`, and they are not sent again.
+            // `problem` is the reason, if the receiver has accepted nothing since. Otherwise, or if
+            // it has accepted a part of the message, the receiver works.
             (Step::Refused { changes, problem }, Some(message)) => {
                 self.finish(&message, now);
                 self.missed = self.missed.saturating_add(*changes);
@@ -241,6 +247,7 @@ impl Webhook {
                     self.fail(problem, now);
                 }
             }
+            // The message stays, and the leader tries again. A request of a sweep can fail too.
             (Step::Failed(problem), Some(_)) => self.fail(problem, now),
             (Step::Failed(problem), None) if self.sweep.is_some() => self.fail(problem, now),
             _ => {}
@@ -290,6 +297,7 @@ impl Webhook {
         }
     }
 
+    /// Notes the reason of a failed delivery, and keeps the time of the first failure in a row.
     fn fail(&mut self, problem: &Arc<str>, now: ClusterTime) {
         let since = self.failing.as_ref().map_or(now, |(since, _)| *since);
         self.failing = Some((since, problem.clone()));

@@ -85,6 +85,7 @@ impl Node {
     /// at a time. The parameter `share` is not the share of samples here: it is the fraction of its
     /// calls that a client may admit at most. `is_stopped` says that the dependency is down.
     fn shed(&mut self, running: f64, share: f64, is_stopped: bool) {
+        // Only the limit and `is_stopped` matter to the tests. The other values are arbitrary.
         let shed = Shed {
             needs_success: false,
             shedding: Shedding {
@@ -134,6 +135,7 @@ fn success(client: u128, load: Option<v1::Load>) -> ReportBatch {
         leading_successes: 1,
         ..Default::default()
     };
+    // `summary` has all calls of the report, and `consecutive` has its samples.
     let item = v1::ReportItem {
         name: Some((&name()).into()),
         summary: Some(summary),
@@ -162,11 +164,13 @@ fn a_stream_is_told_of_another_limit_although_that_has_no_event() {
     let (client, wanted) = (ClientId::of_stream("one"), vec![Wanted::new(name(), "", 0)]);
     let added = feeds.add(&node, client, Vec::new(), wanted, Waker::noop().clone(), now);
     let (id, _) = added.unwrap();
+    // A node sends views only while it has contact with a majority. Take the stream's first view.
     feeds.set_quorum(true);
     feeds.take_changes(id, &node, false, now);
     for (running, is_new) in [(4.0, true), (3.0, true), (3.0, false)] {
         node.limit_to(running);
         feeds.read_events(&node, now);
+        // *Trouble* tells the node to pass on the reports that it has delayed.
         assert_eq!(feeds.take_trouble(), is_new);
         let views = feeds.take_changes(id, &node, false, now).views;
         let told = views.first().map(|view| view.limit.unwrap().running);
@@ -191,6 +195,8 @@ fn a_sample_stands_for_the_share_that_its_client_states() {
         let mut batch = success(client, load);
         feeds.count_calls(&node, "", &mut batch, 0.5, Instant::now());
         node.apply(Command::Report(batch));
+        // An *observation* is the state machine's note of a report, on which the cluster bases its
+        // decisions.
         let seen = node.0.observations().since(0).last().unwrap();
         let adaptive = seen.calls.as_ref().unwrap().adaptive.unwrap();
         assert_eq!(adaptive.calls_per_sample, calls);
@@ -264,6 +270,7 @@ impl Busy {
             .flat_map(changes)
             .filter_map(|view| view.report);
         let (calm, sampling): (Vec<_>, Vec<_>) = reports.partition(|report| report.share == Some(MIN_SHARE));
+        // A calm view asks for each failure at once, and counts no quick series of them as samples.
         assert!(calm.iter().all(|report| report.failures && report.burst_ms == 0));
         (calm.len(), sampling.len())
     }
@@ -286,6 +293,8 @@ fn failure() -> ReportBatch {
 fn a_failure_ends_the_calm_for_ten_seconds() {
     let mut busy = Busy::new(plain_circuit(), 20);
     assert_eq!(busy.told(), (20, 0));
+    // A client without a stream could not learn in time that the calm has ended, so it keeps
+    // sampling.
     let without_stream = busy.feeds.context_without_stream(&busy.node, &name());
     assert!(!without_stream.is_calm && without_stream.sampling.share == 1.0);
 

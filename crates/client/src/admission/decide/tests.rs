@@ -11,22 +11,13 @@
 //!
 //! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
 //!   cluster's permission for one probe.
-//! - A *sibling* is a call that begins before a probe is 100 ms old. Siblings are rejected at
-//!   first. If the program cancels a probe within 250 ms after such a rejection, later siblings
-//!   wait for their probe instead.
-//! - A sibling is *overdue* when it has waited for a quarter of its timeout. The first 8 overdue
-//!   siblings of a probe pass without a permit. They get generation 0, with which a call counts
-//!   only in the statistics.
-//! - A *late round* is a probe that the program cancels more than 250 ms after the rejection of a
-//!   sibling. After three late rounds, the siblings of the next probe wait, as a trial.
-//! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
-//!   enough to open the circuit.
+//! - A *sibling* is a call that begins before a probe is 100 ms old. Some programs start several
+//!   calls together, and cancel all if one fails, as `try_join!` does. The rejection of a sibling
+//!   then cancels each probe, and the circuit never closes. So if a program cancels a probe within
+//!   250 ms after such a rejection, later siblings wait for their probe instead. In the tests,
+//!   `Ending::Dropped` is such a cancellation.
 //! - The *offline breaker* is a circuit breaker in this process. It decides while the client is
-//!   *offline*, which means that it cannot reach a working cluster. It also decides during a
-//!   *suspension*, in which the cluster stops this client alone because only its calls fail.
-//! - *Advice* is the time to retry of a call that is rejected after the *open period*, the time for
-//!   which the circuit stays open. It is 0.5 s plus twice the time since the first such rejection,
-//!   and at most 20 s. A random factor from 1 to 1.5 is then applied.
+//!   *offline*, which means that it cannot reach a working cluster.
 
 use brama_core::policy::Policy;
 use brama_core::report::Outcome;
@@ -98,8 +89,10 @@ fn each_state_has_its_decision() {
         (StateName::Open, 2, Some("boom"))
     );
     circuit.on_status(&status(StateName::HalfOpen, 3, 3));
+    // `decide` gives `None` for a call that cannot be decided at once. This one needs a permit.
     assert!(circuit.decide().is_none());
     request(&mut circuit);
+    // At revision 4, the cluster no longer has the circuit.
     circuit.on_missing(4);
     assert!(matches!(circuit.poll(&mut circuit.wait()), Next::NotRegistered));
 }
@@ -115,11 +108,13 @@ fn an_offline_client_decides_as_configured_and_reports_later() {
     offline(OnUnreachable::Allow, StateName::Open).call(Outcome::Success);
     offline(OnUnreachable::Reject, StateName::Closed).reject();
 
+    // The built-in policy opens a circuit after five failures in a row.
     let mut breaker = offline(OnUnreachable::LocalBreaker, StateName::Closed);
     for _ in 0..5 {
         breaker.call(Outcome::Failure);
     }
     assert_eq!(breaker.reject().state, StateName::Open);
+    // The cluster is back. Then a call ends that was admitted in generation 2.
     breaker.on_status(&status(StateName::Closed, 2, 1));
     breaker.end(Ticket::untimed(2), Outcome::Success);
     // The offline breaker opened and has not closed since, so its failures count in the cluster.
@@ -133,6 +128,8 @@ fn an_offline_client_decides_as_configured_and_reports_later() {
 
 #[test]
 fn a_held_call_is_decided_when_an_empty_cluster_answers() {
+    // The program has registered the circuit. Five failures would open it, so new calls are *held*:
+    // they wait for the cluster's answer to the report of those failures.
     let mut circuit = Test::new(OnUnreachable::LocalBreaker);
     let begin = |registration: &mut Registration| registration.begin(Arc::new(Policy::new().into()), false);
     circuit.gate.change_registration(begin, circuit.now);
@@ -151,6 +148,8 @@ fn a_held_call_is_decided_when_an_empty_cluster_answers() {
     circuit.gate.accept_any_revision();
     circuit.on_missing(1);
     assert!(circuit.gate.take_effects().wakes);
+    // The call is woken and tries to register the circuit. That gets no answer here, so the client
+    // admits the call by itself.
     assert!(matches!(circuit.poll(&mut wait), Next::Register { .. }));
     verdict(circuit.poll(&mut wait)).unwrap();
 }
@@ -200,10 +199,14 @@ fn siblings_wait_for_a_probe_once_their_rejection_has_cancelled_one() {
         for wait in [&mut sibling, &mut hasty] {
             assert!(matches!(other_call(&mut circuit, wait), Next::Wait(_)));
         }
-        // `hasty` has a timeout of 4 s, so it is overdue after 1 s. Eight such calls pass. The
-        // ninth waits, and is rejected when its timeout has passed.
+        // A sibling is *overdue* after a quarter of its timeout, which is 1 s of the 4 s of
+        // `hasty`. The first 8 overdue siblings of a probe pass without a permit. The ninth waits,
+        // and is rejected when its timeout has passed.
         circuit.pass(1000);
         for mut overdue in [hasty; 8] {
+            // The call is no probe. Its generation 0 makes it count only in the statistics.
+            // `shares` says what a call inside this one gets. With `Inside::Probe`, that call
+            // passes too, because its rejection would also make the program cancel the probe.
             let passed = verdict(other_call(&mut circuit, &mut overdue)).unwrap();
             assert_eq!(
                 (passed.is_probe(), passed.generation(), passed.shares()),
@@ -212,6 +215,7 @@ fn siblings_wait_for_a_probe_once_their_rejection_has_cancelled_one() {
         }
         assert!(matches!(other_call(&mut circuit, &mut hasty), Next::Wait(_)));
         circuit.pass(4000);
+        // A new call is too late to be a sibling, so it is rejected at once.
         for wait in [&mut circuit.wait(), &mut hasty] {
             verdict(other_call(&mut circuit, wait)).unwrap_err();
         }
@@ -247,8 +251,11 @@ fn after_three_late_cancellations_siblings_wait_for_one_probe() {
         if is_offline {
             circuit.gate.go_offline(circuit.now);
         }
-        // The first three probes are late rounds, so the fourth is a trial, whose siblings wait.
-        // The trial fails. The fifth probe is cancelled within 250 ms, so all later siblings wait.
+        // The numbers say after how many milliseconds the program cancels each probe. Over 250 ms
+        // after a sibling's rejection, the cause is unsure, and the probe is a *late round*. After
+        // three late rounds, the client tries whether waiting helps: the siblings of the fourth
+        // probe wait. That probe is cancelled too, so the siblings of the fifth are rejected again.
+        // The fifth is cancelled within 250 ms, so all later siblings wait.
         let waiting =
             [251, 700, 700, 700, 250, 700, 700].map(|ms| round(&mut circuit, siblings, ms, Ending::Dropped));
         assert_eq!(waiting, [0, 0, 0, siblings, 0, siblings, siblings]);
@@ -259,6 +266,9 @@ fn after_three_late_cancellations_siblings_wait_for_one_probe() {
 fn late_rounds_count_across_openings_but_not_closings() {
     for (between, waiting) in [(StateName::Open, 2), (StateName::Closed, 0)] {
         let mut circuit = half_open();
+        // A probe that is cancelled after 700 ms is a late round, as in the previous test. With
+        // this limit it also counts as a failure, so the state changes after each round. Only if
+        // the client remembers all three rounds do the 2 siblings of the next probe wait.
         circuit.gate.settings.drop_limit = Some(Duration::from_millis(500));
         for generation in [4, 6, 8] {
             assert_eq!(round(&mut circuit, 2, 700, Ending::Dropped), 0);
@@ -274,6 +284,9 @@ fn late_rounds_count_across_openings_but_not_closings() {
 
 #[test]
 fn advice_grows_after_the_open_period_and_delays_no_admission() {
+    // A rejection says when to retry. While the circuit is open, that is the rest of its *open
+    // period*. After that period, the client gives *advice*: 0.5 s plus twice the time since the
+    // first such rejection, and at most 20 s, times a random factor from 1 to 1.5.
     let ms = |rejection: Rejection| u64::try_from(rejection.retry_after.unwrap().as_millis()).unwrap();
     let mut circuit = closed(1, 1);
     for generation in [2, 4] {
@@ -305,6 +318,9 @@ fn advice_grows_after_the_open_period_and_delays_no_admission() {
 
 #[test]
 fn offline_an_adaptive_circuit_opens_for_no_404() {
+    // An adaptive circuit takes a 404 for a wrong request, which shows no outage. A 400 can also
+    // mean a revoked key, which fails all calls, so it counts like a 503. A 404 counts too if the
+    // user has set `max_attempts`, or if the circuit is not adaptive.
     let adaptive = || Policy::new().adaptive(true);
     for (policy, class, opens) in [
         (adaptive(), "404", false),
@@ -314,6 +330,7 @@ fn offline_an_adaptive_circuit_opens_for_no_404() {
         (Policy::new(), "404", true),
     ] {
         let mut circuit = Test::new(OnUnreachable::LocalBreaker);
+        // This breaker only stands in for the cluster, to make a status with the policy.
         let mut machine = OfflineBreaker::new(
             &circuit.gate.name,
             &Default::default(),
@@ -335,8 +352,10 @@ fn offline_an_adaptive_circuit_opens_for_no_404() {
 #[test]
 fn all_calls_pass_beside_a_probe_once_one_has_failed_by_its_own_circuit() {
     let mut circuit = half_open();
-    // Both probes fail because a call inside them is rejected. The first time, another circuit has
-    // rejected that call, which changes nothing. The second time, this circuit has.
+    // A probe can make a call of its own circuit on another task, where the client cannot recognize
+    // it. `Ending::Rejected` says that a probe has failed because a call inside it was rejected.
+    // The first time, another circuit has rejected that call, which changes nothing. The second
+    // time, this circuit has.
     for is_own in [false, true] {
         let outer = probe(&mut circuit);
         assert!(circuit.decide().is_none());
@@ -349,12 +368,15 @@ fn all_calls_pass_beside_a_probe_once_one_has_failed_by_its_own_circuit() {
     }
     assert!(circuit.decide().is_none(), "no probe runs");
     probe(&mut circuit);
+    // A call beside the probe now passes. Generation 0 makes it count only in the statistics. A new
+    // state ends that treatment.
     assert_eq!(circuit.admit().generation(), 0);
     circuit.on_status(&status(StateName::HalfOpen, 5, 5));
     assert!(circuit.decide().is_none());
 }
 
-/// A call asks for a permit, and its request ends in this way after a second.
+/// A call asks for a permit, and its request ends without an answer after a second. With
+/// `NotApplied`, the request has failed. With `Cancelled`, the program has cancelled the call.
 fn miss_answer(circuit: &mut Test, why: NoAnswer) {
     let Next::Acquire { permit, .. } = circuit.poll(&mut circuit.wait()) else {
         panic!("the call does not ask");
@@ -370,6 +392,8 @@ fn a_circuit_is_offline_while_its_requests_get_no_answer() {
     // After 3 s without an answer, the offline breaker decides. Calls then only ask for requests in
     // the background, which are at least a second apart.
     (0..3).for_each(|_| miss_answer(&mut circuit, NoAnswer::NotApplied));
+    // This call is a probe of the offline breaker, and opens it. `wants_permit` is how the circuit
+    // asks the client to send a request in the background.
     circuit.call(Outcome::Failure);
     assert!(!circuit.gate.take_effects().wants_permit, "it pauses");
     circuit.pass(1000);

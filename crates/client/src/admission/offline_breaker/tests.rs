@@ -24,7 +24,7 @@ use brama_core::report::Outcome;
 use super::*;
 use crate::admission::tests::{start, status, view};
 
-/// The last status from the cluster, with this state and policy.
+/// The last status from the cluster, with this state and policy. Its generation 7 is arbitrary.
 fn known(state: StateName, policy: EffectivePolicy) -> CircuitStatus {
     CircuitStatus {
         policy,
@@ -43,6 +43,7 @@ fn quick() -> EffectivePolicy {
     }
 }
 
+/// A breaker that continues from this status. The program has declared no policy of its own.
 fn offline_breaker(status: &CircuitStatus) -> OfflineBreaker {
     let now = start();
     OfflineBreaker::new(
@@ -58,6 +59,8 @@ fn offline_breaker(status: &CircuitStatus) -> OfflineBreaker {
 #[test]
 fn a_circuit_without_failures_for_days_still_opens() {
     let mut breaker = offline_breaker(&known(StateName::Closed, quick()));
+    // Move the machine's clock by three days. A cluster would remove a circuit that has been idle
+    // for long, but the breaker must keep its only one.
     breaker.start_time = breaker.start_time.plus_ms(3 * 24 * 3600 * 1000);
     for _ in 0..3 {
         let call = breaker.acquire().unwrap();
@@ -102,6 +105,7 @@ fn it_continues_from_the_last_known_state_and_recovers_by_its_own_clock() {
         (transition, breaker.state()),
         (Transition::Closed, StateName::Closed)
     );
+    // The breaker is closed and has no failure, so further successes need not reach the machine.
     assert!(breaker.closed.is_some_and(|closed| closed.skips_successes));
 }
 
@@ -121,6 +125,7 @@ fn an_opening_keeps_its_remaining_time() {
     breaker.now += Duration::from_millis(70);
     assert!(breaker.acquire().unwrap().admitted);
 
+    // An opening without an end stays, and a half-open circuit admits a probe at once.
     let without_expiry = CircuitStatus {
         expires_at: None,
         ..known(StateName::Open, quick())
@@ -160,6 +165,7 @@ fn it_accepts_a_policy_of_feature_level_1() {
 fn irrelevant_successes_are_skipped_and_an_unknown_circuit_has_the_built_in_policy() {
     let mut breaker = OfflineBreaker::new(
         &CircuitName::new(None, "alone").unwrap(),
+        // The client knows nothing: no status, no policy of the program, and no defaults.
         &CachedView::default(),
         None,
         None,
@@ -194,6 +200,8 @@ fn the_policy_of_the_program_applies_with_the_defaults_of_the_cluster() {
     let name = CircuitName::new(None, "alone").unwrap();
     let unknown = CachedView::default();
     let breaker = OfflineBreaker::new(&name, &unknown, Some(&own), Some(&defaults), 1, start());
+    // `max_attempts` and `expiry` come from the program, and `half_open_successes` from the
+    // defaults. Nobody has set `initial_expiry`, so it follows the program's `expiry`.
     let policy = breaker.machine.status(&name).unwrap().policy;
     assert_eq!((policy.max_attempts, policy.expiry), (2, Expiry::Ms(40)));
     assert_eq!(

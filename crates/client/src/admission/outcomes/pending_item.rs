@@ -81,11 +81,15 @@ impl PendingItem {
     /// failures. The cluster needs that if the policy looks at the last N calls.
     pub(in crate::admission) fn add(&mut self, outcomes: Outcomes, keeps_order: bool) {
         let has_failures = self.results.summary.failures > 0;
+        // Until the first call that is not sampled, all calls have counted as sampled. So `sampled`
+        // begins with them. `a.then(b)` is the summary of the calls in `a`, followed by those in
+        // `b`.
         if outcomes.is_unsampled {
             self.sampled.get_or_insert(self.results.summary);
         } else if let Some(sampled) = &mut self.sampled {
             *sampled = sampled.then(&outcomes.summary);
         }
+        // The end of a slow call does not enter `calls`, which has that call already as slow.
         if !outcomes.ends_slow_call {
             add(&mut self.calls, &outcomes, keeps_order);
         }
@@ -140,6 +144,8 @@ impl PendingItem {
             && self.facts.len() + later.facts.iter().filter(is_new).count() <= MAX_FACTS
     }
 
+    /// Adds failures to the group with the same class and facts, and moves that group to the end. A
+    /// new group is dropped if the list is full.
     fn add_facts(&mut self, mut group: Group<Facts>) {
         if let Some(at) = self.group_of(group.class.as_ref(), &group.shared) {
             group.failures += self.facts.remove(at).failures;
@@ -203,6 +209,7 @@ impl PendingItem {
         self.calls.sample.is_some() || self.results.sample.is_some()
     }
 
+    /// Makes the message for the cluster.
     pub(in crate::admission) fn into_item(self, name: &CircuitName) -> ReportItem {
         let details = ReportDetails {
             results: (self.results != self.calls).then(|| Box::new(self.results)),
@@ -210,6 +217,7 @@ impl PendingItem {
             classes: self.calls.classes,
             order: self.calls.order,
             retry_after_ms: self.retry_after_ms,
+            // The message names the sampled calls after the rule that counts them.
             consecutive: self.sampled,
             facts: self.facts,
             ..ReportDetails::default()
@@ -219,6 +227,7 @@ impl PendingItem {
             generation: self.generation,
             permit: self.permit,
             summary: self.calls.summary,
+            // An error's text can contain secrets, so only its public form leaves the process.
             reason: self.reason.and_then(Reason::into_public),
             metadata: Metadata::new(),
             details: details.boxed(),
@@ -226,9 +235,12 @@ impl PendingItem {
     }
 }
 
+/// Appends outcomes to an item's `calls` or `results`.
 fn add(calls: &mut CallResults, outcomes: &Outcomes, keeps_order: bool) {
     let order = std::mem::take(&mut calls.order);
     if keeps_order {
+        // The list stays empty if the summary alone shows the order, or if the list would be too
+        // long.
         calls.order = joined_order((order, &calls.summary), (Order::default(), &outcomes.summary));
     }
     calls.summary = calls.summary.then(&outcomes.summary);

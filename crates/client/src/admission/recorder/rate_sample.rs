@@ -139,6 +139,8 @@ impl UnreportedCalls {
             if summary.sample().calls == 0 {
                 continue;
             }
+            // The empty sample keeps the item's calls out of the rates for now. Those of the
+            // current generation are saved for the next regular report.
             (calls.sample, calls.order) = (Some(Sample::default()), Order::default());
             if is_current {
                 self.add(order, &summary);
@@ -158,16 +160,19 @@ impl UnreportedCalls {
         if !is_free {
             items.push_back(PendingItem::new(generation, None, Summary::default().into()));
         }
+        // The order is the stored list, or else follows from the summary. `None`: it is not known.
         let order = known_order(std::mem::take(&mut self.order), &std::mem::take(&mut self.calls));
         if let Some(last) = items.back_mut().map(counted) {
             // A sample that says the same as the summary is left out.
             last.sample = (sample != last.summary.sample()).then_some(sample);
+            // `is_run`: all calls have the same outcome, so their order says nothing.
             let needs_order = report.needs_order && !sample.is_run();
             last.order = order.filter(|_| needs_order).unwrap_or_default();
         }
     }
 
-    /// Appends calls. Keeps only the new ones if the cluster would not accept so many.
+    /// Appends calls. Keeps only the new ones if the cluster would not accept so many. `a.then(b)`
+    /// is the summary of the calls in `a`, followed by those in `b`.
     fn add(&mut self, order: Order, calls: &Summary) {
         if self.calls.then(calls).sample().calls > MAX_OUTCOMES {
             (self.calls, self.order) = Default::default();
@@ -228,6 +233,7 @@ mod tests {
         reported.collect()
     }
 
+    /// A closed circuit with the built-in policy, as `change` changes it.
     fn with_policy(change: impl FnOnce(&mut EffectivePolicy)) -> Test {
         let mut circuit = closed(1, 1);
         let mut status = status(StateName::Closed, 1, 2);
@@ -278,6 +284,7 @@ mod tests {
         let mut circuit = with_policy(|policy| policy.failure_rate_threshold = 0.5);
         make_calls(&mut circuit, &[Success, Failure]);
         report(&mut circuit, ReportKind::Early);
+        // The circuit has opened and closed again, so its generation is 3 instead of 1.
         let mut next = status(StateName::Closed, 3, 3);
         next.policy.failure_rate_threshold = 0.5;
         circuit.on_status(&next);
@@ -312,6 +319,7 @@ mod tests {
             .iter()
             .map(|(summary, sample)| sample.map_or(summary.0 + summary.1, |sample| sample.0))
             .sum();
+        // Each of the 2 + 2 + 1 calls counts exactly once for the rates.
         assert_eq!(calls, 5, "{reported:?}");
     }
 

@@ -38,6 +38,7 @@ fn set_mode(mode: Mode, state: StateName, generation: u64, revision: u64) -> Eve
         StateName::HalfOpen => EventKind::CircuitHalfOpened,
         StateName::Closed => EventKind::CircuitClosed,
     };
+    // The cluster's clock is at 1 s in these tests.
     let ends_at = ClusterTime::from_micros(1_000_000).plus_ms(3_600_000);
     Event {
         subkind: Some(EventSubkind::ModeChanged),
@@ -113,6 +114,7 @@ fn all_calls_pass_while_the_circuit_is_forced_closed() {
     let mut circuit = closed(4, 10);
     let half_open = event(EventKind::CircuitHalfOpened, StateName::HalfOpen, 6, 11);
     circuit.on_event(&half_open);
+    // Both modes admit all calls, whatever the state underneath is.
     for (mode, revision) in [(Mode::ForcedClosed, 12), (Mode::MetricsOnly, 14)] {
         let set = set_mode(mode, StateName::Closed, revision, revision);
         circuit.on_event(&set);
@@ -127,6 +129,7 @@ fn all_calls_pass_while_the_circuit_is_forced_closed() {
         ramp.details.get_or_insert_default().ramp_ends_at = Some(ramp.time.plus_ms(60_000));
         circuit.on_event(&ramp);
         assert!(circuit.is_fast());
+        // The client has still taken the event's generation.
         assert_eq!(circuit.state().1, revision + 1);
     }
 }
@@ -182,6 +185,7 @@ fn the_reply_to_a_report_can_arrive_before_the_mode() {
 /// reach the cluster.
 fn offline(mode: Mode) -> Test {
     let mut circuit = closed(4, 10);
+    // `shown_state` is the state that calls obey with this mode.
     let mut status = status(mode.shown_state(StateName::Open), 5, 11);
     let now = status.changed_at;
     let ends_at = now.plus_ms(1_000_000);

@@ -120,8 +120,11 @@ impl Circuit {
             return self.follow_client_8(input, is_late, reason, rules);
         };
         if is_closed {
+            // Forget the suspended clients that have left.
             fleet.sweep(now);
         }
+        // `ended` has each call by its result, a slow one too. `calls`, below, has a slow call only
+        // as slow.
         if input.ended().summary.successes > 0 {
             if decides {
                 fleet.add_caller(id, now);
@@ -202,7 +205,8 @@ impl Circuit {
         }
     }
 
-    /// Whether deciding clients are suspended.
+    /// Whether deciding clients are suspended. With the rules of level 8, that counts only while
+    /// such clients still use the circuit.
     pub(in crate::circuit) fn has_suspensions(&self, now: ClusterTime) -> bool {
         self.fleet().is_some_and(|fleet| fleet.suspended_count() > 0)
             && self.fleet_8().is_none_or(|fleet| fleet.is_active(now))
@@ -227,6 +231,8 @@ impl Circuit {
     /// Whether the circuit waits instead of opening at once, if a report of this reporter meets a
     /// rule.
     pub(in crate::circuit) fn may_wait(&self, reporter: Reporter, now: ClusterTime) -> bool {
+        // `has_others`: other clients have had recent successes, so their outcomes are worth
+        // waiting for.
         self.controlled().is_some_and(|fleet| {
             fleet.wait.is_some() || fleet.grace.is_some() || fleet.has_others(reporter, now)
         })
@@ -243,6 +249,7 @@ impl Circuit {
         let Some(fleet) = self.controlled_mut() else {
             return;
         };
+        // Without other clients, there is nothing to wait for but the end of a grace period.
         let ends_at = now.plus_ms(if fleet.has_others(reporter, now) {
             MAX_WAIT_MS
         } else {
@@ -292,6 +299,8 @@ impl Circuit {
         effect: &mut Option<Box<RuleEffect>>,
     ) -> Option<Transition> {
         let wait = self.controlled_mut()?.wait.take()?;
+        // Prefer a run that is long enough as the cause, because it has a failure's reason.
+        // Otherwise the cause is the rate or the count that has begun the wait.
         let (met, reason) = match self.run_at_limit(rules) {
             Some(run) => (run, self.last_reason.clone()),
             None => (
@@ -343,6 +352,8 @@ impl Circuit {
         let (State::HalfOpen { .. }, Some(fleet)) = (&self.state, self.controlled()) else {
             return self.barred_until_8(client, now);
         };
+        // The controller's order gives each client a delay, which counts from the start of the
+        // half-open state. Healthy clients have the shortest.
         let until = self
             .changed_at
             .plus_ms(fleet.probe_order.as_ref()?.delay_ms(client));
@@ -403,9 +414,13 @@ impl Circuit {
             Some(FleetState::Level8(fleet)) if closes => fleet.on_closed(),
             Some(FleetState::Level8(fleet)) => fleet.on_outage(),
             Some(FleetState::Controlled(fleet)) => {
+                // `shed` is set while an adaptive circuit rejects a part of its calls. The order
+                // then names the clients that are exempt from that, and is no order for the next
+                // probes.
                 if fleet.shed.is_some() {
                     fleet.probe_order = None;
                 }
+                // `outage` remembers that such a circuit still waits for a sign of recovery.
                 (fleet.wait, fleet.grace, fleet.shed, fleet.outage) = (None, None, None, None);
                 if closes {
                     (fleet.period_ms, fleet.probe_order) = (None, None);

@@ -36,6 +36,7 @@ impl Circuit {
         let wait = self.current_wait()?;
         let rule = match &wait.window_rule {
             Some(met) => met.rule.clone(),
+            // No rate or count has begun the wait, so the rule is one for failures in a row.
             None => self.run_at_limit(self.adapted(rules))?.rule,
         };
         Some(Waiting {
@@ -52,6 +53,8 @@ impl Circuit {
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
     ) -> Option<Transition> {
+        // `adapted` notes in the rules whether failures in a row may open this circuit. They may
+        // not if it is adaptive and has clients that can shed calls. It gets a stop instead.
         let rules = self.adapted(rules);
         let is_closed = self.state == State::Closed;
         // `OrderProbes` usually says which clients may probe first, so it needs a circuit that is
@@ -72,16 +75,22 @@ impl Circuit {
                 effect.get_or_insert_default().pause =
                     self.suspend(*client, rule.clone(), Some(*pause_ms), rules);
             }
+            // Ends the suspension of a client.
             (Action::Resume { client }, _) => drop(fleet.suspended.remove(client)),
             (Action::Dismiss { rule }, true) => self.dismiss(*rule, rules),
             (Action::Open { rule, period_ms }, true) => {
                 return self.open_by_decision(rule.as_ref(), *period_ms, rules, effect);
             }
             (Action::OrderProbes(order), _) if takes_order => fleet.probe_order = Some(order.clone()),
+            // Sets how many calls pass. That ends after `lease_ms` unless the controller renews it.
             (Action::Shed { shed, lease_ms }, true) => self.set_shed(*shed, *lease_ms, rules, effect),
             (Action::EndShedding, true) => self.end_shedding(rules, effect),
+            // After a stop, the *incident*, the record of the outage, stays open until a call
+            // succeeds. Here the controller has seen another answer that shows the recovery.
             (Action::ConfirmRecovery, true) => effect.get_or_insert_default().shedding = self.end_outage(),
             (Action::EndThrottling, _) => return self.end_throttling(rules, effect),
+            // Stores in the incident how many calls have succeeded before and under its limits, so
+            // that operators see whether the limits help. It changes no decision.
             (Action::Measure(effect), _) => self.set_limit_effect(*effect),
             _ => {}
         }
@@ -146,6 +155,7 @@ impl Circuit {
         self.controlled_mut()?.period_ms = period_ms.filter(|_| !is_stated);
         let opened = match rule.cloned() {
             Some(rule) => {
+                // The controller has judged already, so the rule needs no list of failing clients.
                 let met = MetRule {
                     rule,
                     reporters: Vec::new(),

@@ -61,6 +61,7 @@ impl SheddingChange {
     fn end_of(shedding: Shedding) -> Self {
         Self {
             subkind: EventSubkind::SheddingEnded,
+            // The same shedding, but with all calls admitted.
             shedding: shedding.lifted(),
         }
     }
@@ -136,17 +137,20 @@ impl Circuit {
         rules: Rules<'_>,
     ) -> Option<SheddingChange> {
         let Some(fleet) = self.controlled_mut() else {
+            // The circuit still has the rules of feature level 8, which count the calls themselves.
             return self.count_demand(input, rules);
         };
         if !rules.policy.adaptive {
             fleet.adaptive_at = None;
             return self.take_shed();
         }
+        // The sender is a client library, which admits calls by itself and so can shed them.
         if input.reporter.decides {
             fleet.adaptive_at = Some(rules.now);
         }
         // `spared` counts the errors that blame the request, such as a 404. They too show that the
-        // dependency answers.
+        // dependency answers. They are not enough if the controller has set `needs_success`, which
+        // it does for a circuit that had regular successes before the stop.
         let has_answer =
             input.ended().summary.successes > 0 || (input.spared(rules) > 0 && !fleet.needs_success);
         (has_answer && !is_late).then(|| self.end_outage())?
@@ -185,19 +189,24 @@ impl Circuit {
         effect: &mut Option<Box<RuleEffect>>,
     ) {
         let was_stopped = self.shed().is_some_and(|before| before.is_stopped);
+        // `bounded` corrects numbers that clients could not obey.
         let (before, mut shed) = (self.shedding(), shed.bounded());
         let Some(fleet) = self.controlled_mut().filter(|_| rules.policy.adaptive) else {
             return self.end_shedding(rules, effect);
         };
         if !rules.level.has_shed_details() {
+            // An older feature level cannot store these two details of a limit.
             (shed.client_rate, shed.wait) = (0.0, None);
         }
         shed.shedding.since = before.map_or(rules.now, |before| before.since);
         fleet.shed = Some(Box::new((shed, rules.now.plus_ms(lease_ms.min(MAX_LEASE_MS)))));
         if !shed.is_stopped {
+            // This field names the clients that are exempt from a stop, and there is no stop.
             fleet.probe_order = None;
         }
         let stops = shed.is_stopped && !was_stopped;
+        // `outage` keeps the incident open after a stop, until the dependency answers. An
+        // overloaded dependency answers already, so it needs none.
         let has_new_cause = (fleet.outage.as_ref()).is_some_and(|last| last.cause != shed.shedding.cause);
         if shed.shedding.cause == SheddingCause::Overload {
             fleet.outage = None;

@@ -68,6 +68,7 @@ impl Callers {
                 .add(
                     &node,
                     client,
+                    // The id under which this client reports.
                     vec![number + 1],
                     vec![wanted],
                     wakes.clone().into(),
@@ -153,13 +154,18 @@ fn taking(ms: u64, timeout_ms: u64) -> v1::Load {
 fn a_calm_adaptive_circuit_keeps_a_part_of_its_samples_until_a_call_fails() {
     let (mut callers, load) = (adaptive(40), Some(taking(20, 1000)));
     callers.call(10, 200, load);
+    // The circuit is calm. `has_calm` is false, because it counts only circuits that are not
+    // adaptive.
     assert!(callers.report.failures && !callers.feeds.has_calm());
     let calm = callers.call(9, 200, load);
+    // A sampled failure stays a sample, and ends the calm. `take_trouble` says that the node must
+    // pass on the reports that it has delayed.
     let mut sampled = failure();
     sampled.items[0].details.as_mut().unwrap().consecutive = Some(Summary::of(Outcome::Failure));
     assert_eq!(callers.send("0", sampled), 1);
     assert!(!callers.report.failures && callers.feeds.take_trouble());
     let all = callers.call(9, 200, load);
+    // The calm has kept about a quarter of the samples.
     assert!((all / 8..all / 2).contains(&calm), "{calm} of {all}");
 }
 
@@ -192,6 +198,9 @@ fn an_adaptive_circuit_keeps_all_samples_if_its_reports_could_hide_an_overload()
         .slow_call_duration(Duration::from_millis(30));
     let (mut limited, load) = (adaptive(40), Some(taking(20, 1000)));
     limited.woken_by(|node| node.limit_to(4.0));
+    // A calm needs 25 to 400 streams and at least 32 calls a second. The clients must state the
+    // durations of their calls, and these must be below a quarter of the timeout. The circuit must
+    // have no `slow_call_duration`, and no limit on running calls.
     for (why, mut callers, rate, load) in [
         ("few clients", adaptive(20), 200, load),
         ("a slow end of the calm", adaptive(401), 200, load),
@@ -215,12 +224,14 @@ fn an_adaptive_circuit_keeps_all_samples_if_its_reports_could_hide_an_overload()
 fn the_share_of_a_crowd_follows_a_change_of_the_calls_but_no_noise() {
     let mut callers = adaptive(40);
     callers.call(30, 200, None);
+    // Five minutes of steady traffic may cause only a few new shares.
     callers.views = 0;
     callers.call(300, 200, None);
     assert!(callers.views <= 6, "{}", callers.views);
     for rate in [2000, 400] {
         callers.call(5, rate, None);
         let samples = f64::from(rate) * callers.report.share.unwrap();
+        // The node wants 16 + 40 / 24, or about 18, samples a second at any rate of calls.
         assert!((10.0..30.0).contains(&samples), "{samples}");
     }
 }
