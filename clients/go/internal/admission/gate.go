@@ -27,7 +27,6 @@ import (
 // Terms:
 //   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
 //     and when to report them.
-//   - stream: a connection on which a node sends each change of a circuit at once.
 //   - generation: a number that the cluster raises when a circuit changes its state, and when an
 //     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in which
 //     it was admitted.
@@ -39,22 +38,7 @@ import (
 //     to open the circuit, and ends when the cluster has answered their report.
 //   - offline breaker: an ordinary breaker in this process. It decides while the cluster cannot,
 //     and while the cluster has suspended this client because only its calls fail.
-//   - suspension: the cluster tells this client to reject its own calls, because they fail while
-//     those of other clients succeed.
-//   - item: one entry of a report. It has the added-up outcomes of some calls of one circuit.
-//   - sampled call: in a large fleet, a client picks a random share of its calls, and reports those
-//     at once. Only these sampled calls count for failures in a row.
-//   - pause: the process has stood still for 3 s or more. The client then distrusts its views and
-//     its running calls.
 //   - mode: an operator's order to reject all calls of a circuit, or to admit all.
-//   - own breaker: a model of the breaker that this process would have without Brama. It rejects no
-//     call. The client uses it to choose when to test the dependency without the cluster.
-//   - quorum: a node has a quorum while it is in touch with a majority of the nodes. Only then are
-//     its answers sure to be current.
-//   - revision: a number that rises with each change in the cluster. Of two views, the one with the
-//     higher revision is newer.
-//   - early report: a report that is sent at once, because an outcome can change a decision.
-//   - slow call: a call that runs for longer than the policy's slow_call_duration.
 
 // A Gate is all that one process knows about one circuit. decide.go admits its calls, recorder.go
 // counts their ends, and sync.go has what concerns the cluster.
@@ -65,17 +49,19 @@ type Gate struct {
 	env  *Environment
 	name base.Name
 	// fast is the grant that each call gets without the lock. It is nil unless all calls are
-	// admitted and the policy counts no slow calls, which would need timers.
+	// admitted. It is also nil if the policy counts calls that run too long as *slow*, because each
+	// call then needs a timer.
 	fast atomic.Pointer[grant]
 	// While the cluster rejects all calls, each gets the error in fastRejection without the lock,
 	// until the instant fastRejectionUntil. Later calls take the lock, because they must update the
-	// own breaker or the time to retry. That instant is 0 in all other states.
+	// field own or the time to retry. That instant is 0 in all other states.
 	fastRejection      atomic.Value
 	fastRejectionUntil atomic.Int64
-	// The rejected calls that are in no item yet.
+	// The rejected calls that are not yet added to the field outcomes.
 	rejections atomic.Uint64
-	// The last pause that the gate has handled. This copy of settledPause can be read without the
-	// lock.
+	// A *pause* is a time of 3 s or more in which the process stood still. The client then
+	// distrusts its views and its running calls. lastPause is the last one that the gate has
+	// handled. It is a copy of settledPause that can be read without the lock.
 	lastPause atomic.Pointer[base.Pause]
 	// A call that begins inside another call of the same circuit passes with that outer call.
 	// goroutines finds the outer call if the context does not name it. terms says how many inner
@@ -91,12 +77,16 @@ type Gate struct {
 	// quiet equals current while the circuit is healthy: all calls are admitted, and a success only
 	// needs to raise the counter successes. Otherwise quiet is nil.
 	quiet *grant
-	// The successes of the quiet grant that are in no item yet, and the time of the first.
+	// The successes of the quiet grant that are not yet added to the field outcomes, and the time
+	// of the first.
 	successes      uint64
 	successesSince base.Instant
 	// room is the highest value that the counter successes may reach. Further successes take the
-	// general path, which does all the work for each call. share is the probability that a success
-	// is sampled.
+	// *general path*, which does all the work for each call.
+	//
+	// In a large fleet, the client *samples* a random share of its calls: it reports them at once,
+	// and only they count for failures in a row. share is the probability that a success is
+	// sampled.
 	room  uint64
 	share float64
 	// steady says that all calls are admitted without a check, even if some have failed. streak is
@@ -107,7 +97,8 @@ type Gate struct {
 	view view
 	// What the node has said about which outcomes to report, and when.
 	report base.Reporting
-	// The field report has come from a stream, and that stream still runs.
+	// The field report has come from a *stream*, and that stream still runs. A stream is a
+	// connection on which a node sends each change of a circuit at once.
 	streamed bool
 	// From this time on, the client counts as offline. It is Never while a stream works.
 	offlineAt base.Instant
@@ -118,14 +109,17 @@ type Gate struct {
 	settledPause *base.Pause
 	// The offline breaker, or nil while the view decides.
 	breaker *offlineBreaker
-	own     ownBreaker
+	// A model of the breaker that this process would have without Brama. It rejects no call, and
+	// only tells the offline breaker when to probe again.
+	own ownBreaker
 	// The outcomes that wait for a report.
 	outcomes outcomes
-	// The kinds of early reports that the gate has asked for since its last report.
+	// An outcome that can change a decision is reported at once. These are the kinds of such
+	// reports that the gate has asked for since its last report.
 	hurried Urgency
 	// The running calls that can still become slow.
 	timed timedCalls
-	// Counts the running calls of an adaptive circuit, and applies its limit.
+	// Counts the running calls of an adaptive circuit, and limits how many run at a time.
 	load load
 	// backlog computes the time to retry for calls that an adaptive circuit rejects. advice
 	// computes it for calls that are rejected after an open period.
@@ -145,9 +139,10 @@ type Gate struct {
 	// The next success must be reported at once.
 	reportNextSuccess bool
 
-	// These fields serve while no node with a quorum answers. search looks for such a node, and is
-	// nil if no part of the client fetches views. heard has the mode that other nodes have told.
-	// offlineCalls remembers a recovery of the dependency that the cluster has not seen.
+	// A node has a *quorum* while it is in touch with a majority of the nodes. These fields serve
+	// while no such node answers. search looks for one, and is nil if no part of the client fetches
+	// views. heard has the mode that nodes without a quorum have told. offlineCalls remembers a
+	// recovery of the dependency that the cluster has not seen.
 	search       NodeSearch
 	heard        heardMode
 	offlineCalls offlineCalls
@@ -159,7 +154,9 @@ type Gate struct {
 	holdReason string
 	holdSent   bool
 
-	// Whether the cluster has suspended this client, and the revision of the last suspension.
+	// The cluster *suspends* a client whose calls fail while those of others succeed: that client
+	// must reject its own calls. lastSuspension is the *revision* of the last such order, so that
+	// none is obeyed twice. A revision is a number that rises with each change in the cluster.
 	suspended      bool
 	lastSuspension uint64
 
@@ -172,8 +169,9 @@ type Gate struct {
 	unansweredAt base.Instant
 	// The probes with a permit of the current generation.
 	probes *probes
-	// The rejection of a parallel call can make the program cancel a probe. lateRounds counts the
-	// cancellations that followed such a rejection too late to prove that.
+	// The rejection of one call in a group of parallel calls can make the program cancel the whole
+	// group, and with it a probe. lateRounds counts the probes that were cancelled too long after a
+	// rejection to prove that. After a few, the gate tries letting such calls wait for the probe.
 	lateRounds int
 
 	// What the program has declared about the circuit. The client registers it in the cluster.
@@ -220,6 +218,7 @@ func NewGate(env *Environment, circuit base.Name, declared Registration, onChang
 		probes: &probes{}, holdUntil: base.Never, unansweredAt: base.Never,
 		state: base.StateClosed, settledPause: env.Stalls.LatestPause(),
 	}
+	// Alone says that the client has no cluster or is closed. The gate is then offline at once.
 	if !env.Alone.Load() {
 		g.offlineAt = base.Now().Add(env.Settings.UnreachableAfter)
 	}
@@ -248,9 +247,14 @@ func (g *Gate) refresh(now base.Instant) {
 	g.refreshBreaker(now)
 	v, b := &g.view, g.breaker
 	state, reason := v.state, v.reason
+	// A closed circuit still rejects some calls in two cases. During a *ramp* after its closing,
+	// the share of admitted calls rises gradually. During *shedding*, an adaptive circuit rejects a
+	// part of the calls because its dependency is overloaded or down.
 	admitsAll := v.admit == base.AdmitAll && g.holdUntil == base.Never && now >= v.rampUntil && v.shedding == nil
 	steady := admitsAll && g.offlineAt == base.Never && now >= g.staleUntil
 	if b != nil {
+		// The setting OnUnreachable can allow or reject all calls, in place of the breaker's
+		// decision.
 		switch g.localChoice() {
 		case base.UnreachableLocal:
 			state, reason = b.state, b.reason
@@ -260,8 +264,11 @@ func (g *Gate) refresh(now base.Instant) {
 			state = base.StateOpen
 		}
 		admitsAll = state == base.StateClosed
+		// The first calls of a circuit wait while a node without a quorum may still tell its mode.
 		steady = admitsAll && now >= g.offlineAt && !g.awaitsMode(now)
 	}
+	// The log says when rejections end, and nil tells it so. A ramp ends without a new view, so
+	// awaitRampEnd sets a timer for another refresh.
 	if g.rejecting && admitsAll {
 		g.rejecting = false
 		g.env.RejectionLog.note(&g.logged, nil, now)
@@ -298,15 +305,19 @@ func (g *Gate) refresh(now base.Instant) {
 		g.lastPause.Store(g.settledPause)
 	}
 	g.quiet, g.steady, g.streak.grant = nil, steady, nil
+	// A counter is enough only if a success can change nothing. A success can end failures in a
+	// row, or be due for a report. It can also complete the minimum of calls for a failure rate.
 	if steady && len(g.runs) == 0 && !g.reportNextSuccess && (b == nil || v.offline.Rate == 0) && !g.isFailing(now) {
 		g.quiet = g.current
 	}
 	g.share = 0
 	if g.report.Share != nil {
+		// The node names a share for this circuit, and a maximum for all circuits of the client.
 		g.share = min(*g.report.Share, g.env.Cluster.MaxShare())
 	}
 	// The node can ask for a report after each EveryCalls calls. The call that reaches this number
 	// must take the general path, which asks for the report. Later calls need not.
+	// Without such a number, room only keeps the count well below the most that a node accepts.
 	g.room = maxCount / 4
 	if limit, calls := g.report.EveryCalls, g.outcomes.period.calls.Calls(); limit > calls {
 		g.room = limit - calls - 1
@@ -325,8 +336,8 @@ func (g *Gate) changed(now base.Instant) {
 	g.changes.Send()
 }
 
-// update takes the lock, puts the counts of the fast paths into their items, and runs change. Then
-// waiting calls decide again.
+// update takes the lock, adds the counts of the fast paths to the field outcomes, and runs change.
+// Then waiting calls decide again.
 func (g *Gate) update(change func(now base.Instant)) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

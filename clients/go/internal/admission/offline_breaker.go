@@ -32,10 +32,6 @@ import (
 //   - hold: a short wait of all new calls. It begins when the failures of this process are enough
 //     to open the circuit, and ends when the cluster has answered their report.
 //   - mode: an operator's order to reject all calls of a circuit, or to admit all.
-//   - sibling: a call that begins before a probe of its circuit has run for 100 ms, as in a group
-//     of parallel calls.
-//   - own breaker: a model of the breaker that this process would have without Brama. It rejects no
-//     call. The client uses it to choose when to test the dependency without the cluster.
 //   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
 //     and whether the call is a probe.
 //   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
@@ -50,17 +46,19 @@ type offlineBreaker struct {
 	retryAt base.Instant
 	// The one probe that may run, until retryAt.
 	probe *grant
-	// probes is set while the breaker is half-open.
+	// probes tracks the probes of this half-open period. It is nil in the other states.
 	probes *probes
-	// The probes of the last half-open period. Siblings wait for a probe's end if their rejection
-	// has made the program cancel probes. The next half-open period takes that choice over from
-	// here, until the breaker closes.
+	// The probes of the last half-open period. A *sibling* is a call that begins before a probe has
+	// run for 100 ms, as in a group of parallel calls. Siblings wait for the probe's end if their
+	// rejection has made the program cancel probes. The next half-open period takes that choice
+	// over from here, until the breaker closes.
 	earlier *probes
 	// The recent calls, for a policy with a failure rate.
 	window window
 	// The breaker was opened by a view, a hold or a suspension, not by its own count of failures,
 	// and has not closed since. After a failed probe, it then does not always stay open for a whole
-	// open period. The own breaker says for how long.
+	// open period. The *own breaker*, Gate.own, says for how long. That is a model of the breaker
+	// that this process would have without Brama, which may have had too few failures to open.
 	inherited bool
 	// How long a consumer of a queue should wait after this breaker has rejected a call. The wait
 	// ends early when the breaker opens, closes or is replaced.
@@ -90,6 +88,7 @@ func (b *offlineBreaker) advance(now base.Instant) {
 
 // owns reports whether the call is a probe of the current half-open period. b can be nil.
 func (b *offlineBreaker) owns(granted *grant) bool {
+	// The field period of a probe's grant points to the probes of its half-open period.
 	return b != nil && b.probes != nil && b.probes == granted.period
 }
 
@@ -107,21 +106,29 @@ func (g *Gate) decideLocally(now base.Instant, call *caller) (*grant, base.Insta
 		// the rejection names the state "open" itself.
 		return g.rejectIn(base.StateOpen, causeOffline, "the cluster does not decide about this circuit now", RetryHint{pause: offlineRetry})
 	case choice == base.UnreachableAllow || b.state == base.StateClosed:
+		// g.current is the grant of all ordinary calls.
 		return g.current, 0
 	case b.state == base.StateOpen:
 		return g.reject(g.localCause(), b.reason, RetryHint{at: b.retryAt})
+	// A call inside a probe must pass. If a probe has failed because the client did not recognize
+	// such a call, all calls pass while a probe runs. nestedGrant keeps their outcomes from
+	// changing the state.
 	case b.probes.coversCall(now):
 		return nestedGrant, 0
 	case b.probe == nil:
+		// This call becomes the probe. It has no permit, and its generation 0 means that the
+		// cluster counts its outcome only in the statistics.
 		b.probe, b.retryAt = b.probes.begin(newProbe(0, g.current.epoch, ""), now), now.Add(probeWaitLimit)
 		return b.probe, 0
 	default:
+		// A probe runs already. The call is rejected, unless it waits as a sibling.
 		return g.decideBesideProbe(b.probes, now, call, true)
 	}
 }
 
 // localChoice says whether the breaker decides, or all calls are allowed or rejected.
 func (g *Gate) localChoice() base.Unreachable {
+	// Alone says that the client is standalone or closed.
 	if g.suspended || g.env.Alone.Load() {
 		return base.UnreachableLocal
 	}
@@ -141,8 +148,14 @@ func (g *Gate) localCause() Cause {
 // refreshBreaker makes sure that there is a breaker exactly while the view does not decide.
 func (g *Gate) refreshBreaker(now base.Instant) {
 	v := &g.view
+	// A node that is cut off from the majority can still tell a mode. If no other node can decide,
+	// this copies that mode into the view.
 	g.obeyHeardMode(now)
+	// From offlineAt on, the client has lost the cluster. From unansweredAt on, the requests for a
+	// permit have had no answer for too long. missing says that the circuit has no view. A mode
+	// outranks all three until it ends.
 	offline := (now >= min(g.offlineAt, g.unansweredAt) || v.missing()) && now >= v.modeUntil
+	// holdUntil is Never without a hold. Once it has passed, the cluster has not answered in time.
 	if !offline && !g.suspended && now < g.holdUntil {
 		g.breaker = nil
 		return
@@ -157,6 +170,7 @@ func (g *Gate) refreshBreaker(now base.Instant) {
 		case v.modeUntil != 0:
 		case v.admit == base.AdmitNone:
 			g.breaker.inherit(v.reason, v.retryAt)
+		// The circuit is half-open. An open period that ends now makes the breaker half-open too.
 		case v.admit == base.AdmitAsk:
 			g.breaker.inherit(v.reason, now)
 		}
@@ -167,6 +181,7 @@ func (g *Gate) refreshBreaker(now base.Instant) {
 // endLocalProbe closes the breaker after a successful probe, and opens it again after a failed one.
 func (g *Gate) endLocalProbe(o *outcome.Outcome, now base.Instant) {
 	if o.Kind == outcome.Failed {
+		// view.offline has the policy's rules for this breaker, and Open is its open period.
 		until := now.Add(g.view.offline.Open)
 		if g.breaker.inherited {
 			until = g.own.retryAt(&g.view.offline, now)
@@ -176,16 +191,20 @@ func (g *Gate) endLocalProbe(o *outcome.Outcome, now base.Instant) {
 	}
 	g.breaker.close()
 	g.suspended = false
+	// The dependency has recovered, so the failures of earlier calls must not open the circuit.
 	g.beginEpoch(now)
 }
 
 // obey opens the breaker if the suspension is new and names this client.
 func (g *Gate) obey(s *base.Suspension, now base.Instant) {
+	// Revision identifies the suspension. Sessions are the ids under which the suspended clients
+	// send their reports.
 	if s == nil || s.Revision == g.lastSuspension || !slices.ContainsFunc(s.Sessions, g.env.Reporter.IsOwn) {
 		return
 	}
 	g.suspended, g.lastSuspension = true, s.Revision
 	g.refreshBreaker(now)
+	// The failures are this client's own, so a breaker of this process alone would be open too.
 	g.own.open(&g.view.offline, now)
 	g.breaker.inherit(s.Reason, now.Add(s.Remaining.OrForever()))
 }
@@ -256,6 +275,8 @@ func (g *Gate) ResetAlone() {
 func (g *Gate) StatusAlone() (state base.State, calls base.Summary, failures int) {
 	g.update(func(now base.Instant) {
 		g.refresh(now)
+		// A standalone client sends no reports, so all its outcomes add up in outcomes.old. Each
+		// entry of g.runs is one count of failures in a row.
 		state, calls = g.state, g.outcomes.old.calls.Summary
 		for _, r := range g.runs {
 			failures = max(failures, r.failures)

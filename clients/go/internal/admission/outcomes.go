@@ -118,6 +118,8 @@ func (t *tally) count(o *outcome.Outcome, count uint64, withOrder bool) {
 	if o.Class != "" {
 		t.countClass(o.Class, count)
 	}
+	// The kinds 0, 1 and 2 are success, failure and slow call. The higher kinds, ignored and
+	// rejected, are not part of the order.
 	if last := len(t.order) - 1; !withOrder || o.Kind > outcome.Slow || last >= maxRuns {
 		return
 	} else if last >= 0 && outcome.Kind(t.order[last]%4) == o.Kind {
@@ -151,10 +153,12 @@ func (t *tally) merge(other *tally) {
 func (t *tally) encode(period *tally) base.CallResults {
 	results, ordered := base.CallResults{Summary: t.counts.Summary, Classes: t.classes}, t
 	if period != nil {
+		// Counts above the node's limit are all divided by one number, which keeps the rates.
 		scale := period.Calls()/maxCount + 1
 		results.Sample = &base.Sample{Calls: period.Calls() / scale, Failures: period.Failures / scale, Slow: period.Slow / scale}
 		ordered = period
 	}
+	// The node refuses an order that lacks some calls. So an order that was cut off is left out.
 	var listed uint64
 	for _, run := range ordered.order {
 		listed += uint64(run / 4)
@@ -187,9 +191,11 @@ type item struct {
 }
 
 func (i *item) count(o *outcome.Outcome, count uint64, withOrder bool) {
+	// WasSlow marks the end of a call that calls has already counted as slow.
 	if !o.WasSlow {
 		i.calls.count(o, count, withOrder)
 	}
+	// The kinds up to Failed are success and failure.
 	if o.Kind <= outcome.Failed {
 		i.results.count(o, count, withOrder)
 	}
@@ -202,8 +208,9 @@ func (i *item) shorten() { i.lastFailure.Shorten() }
 
 func (i *item) isEmpty() bool { return i.calls.Total() == 0 && !i.hasSlow }
 
-// encode returns the item as a message. period has the calls that count for rates, and can be nil.
-// Secrets are not yet removed from the text of the last failure.
+// encode returns the item as a message. report has the node's instructions on what to report.
+// period has the calls that count for rates, and can be nil. Secrets are not yet removed from the
+// text of the last failure.
 func (i *item) encode(circuit base.Name, report *base.Reporting, period *item) *base.ReportItem {
 	var calls, results *tally
 	if period != nil {
@@ -214,13 +221,18 @@ func (i *item) encode(circuit base.Name, report *base.Reporting, period *item) *
 		Reason: i.lastFailure.Text(), RetryAfterMs: i.lastFailure.RetryAfter.Milliseconds(),
 		Facts: i.facts.Encode(i.results.classes),
 	}
+	// Calls have noGeneration if they were admitted before the client knew the circuit's state. The
+	// node counts them for its current generation.
 	if i.generation != noGeneration {
 		encoded.Generation = &i.generation
 	}
+	// Without slow calls, results would only repeat calls.
 	if i.hasSlow || (period != nil && period.hasSlow) {
 		ended := i.results.encode(results)
 		encoded.Results = &ended
 	}
+	// Consecutive has the calls that count for failures in a row. It is needed if the node asks for
+	// sampling (report.Share), or if not all calls of the item were sampled.
 	if i.generation != 0 && (report.Share != nil || i.sampled.Calls() != i.results.Calls()) {
 		encoded.Consecutive = &i.sampled.Summary
 	}
@@ -242,6 +254,7 @@ type outcomes struct {
 func (w *outcomes) itemFor(g *grant, k outcome.Kind, rule string, now base.Instant) *item {
 	if count := len(w.items); count > 0 && g.permit == "" {
 		last := &w.items[count-1]
+		// Once half of the items are in use, failures of different rules share an item.
 		sameRule := k != outcome.Failed || last.results.Failures == 0 || last.rule == rule || count >= MaxItems/2
 		if last.generation == g.generation && sameRule && !last.complete && last.calls.Total() < maxCount/2 {
 			return last
@@ -297,6 +310,8 @@ func (w *outcomes) take(circuit base.Name, report *base.Reporting, generation in
 	items := append(w.takeOld(), w.items...)
 	clear(w.items)
 	w.items = w.items[:0]
+	// carrier is the index of the item that carries the period. report.Rates says that the node
+	// wants the period.
 	period, carrier := w.period, -1
 	if regular {
 		w.period = item{}
@@ -313,6 +328,9 @@ func (w *outcomes) take(circuit base.Name, report *base.Reporting, generation in
 	}
 	taken := make([]TakenItem, len(items))
 	for index := range items {
+		// samples are the calls that this item adds to the rates, and not its sampled calls. The
+		// other items get an empty value, so that the node does not count their calls for the rates
+		// too.
 		var samples *item
 		if index == carrier {
 			samples = &period

@@ -48,6 +48,7 @@ const (
 )
 
 // inFakeTime gives a test a gate that has got this view from a stream.
+// The gate never goes offline by itself, and the test's clock jumps ahead instead of waiting.
 func inFakeTime(t *testing.T, view string, test func(t *testing.T, g *Gate)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -82,15 +83,21 @@ func TestAnOpenViewIsNotReadyUntilTheNextOne(t *testing.T) {
 	inFakeTime(t, openView, func(t *testing.T, g *Gate) {
 		equal(t, g.ReadyIn(), time.Minute)
 		time.Sleep(time.Minute)
+		// No end of the rejections is known now, so the consumer is told to look again in 0.5 s.
 		equal(t, g.ReadyIn(), shortestBackoff)
+		// refused makes a call, and checks that the gate rejects it.
 		refused(t, background, g)
+		// 1234 ms is no multiple of 0.5 s, so only the view can have ended the wait at that moment.
 		time.AfterFunc(1234*time.Millisecond, func() { send(t, g, halfOpenView) })
 		equal(t, waited(t, g), 1234*time.Millisecond)
 		equal(t, g.env.Requester.(*fakeClient).permits.Load(), 0)
+		// Discard returns the number of outcomes that wait for a report.
 		equal(t, g.Discard(), 1)
 	})
 }
 
+// Each rejection begins a backoff of 3 s, the view's retry_after_ms. The same view again does not
+// end that backoff, but a view that ends the stop does.
 func TestAStopBacksOffAfterEachRejection(t *testing.T) {
 	inFakeTime(t, stoppedView, func(t *testing.T, g *Gate) {
 		for range 2 {
@@ -124,6 +131,7 @@ func TestAWaitEndsWhenTheClientGoesOffline(t *testing.T) {
 	}
 }
 
+// A mode still applies after the client has lost the cluster. This one rejects all calls for 90 s.
 func TestAModePausesOfflineUntilItsEnd(t *testing.T) {
 	inFakeTime(t, `{"admit": "none", "generation": 1, "mode": {"remaining_ms": 90000}}`, func(t *testing.T, g *Gate) {
 		g.SetOfflineAt(base.Now())
@@ -133,13 +141,15 @@ func TestAModePausesOfflineUntilItsEnd(t *testing.T) {
 }
 
 // The client is offline, so a breaker in the process admits the probe. A successful probe ends the
-// wait at once. A failed one opens that breaker for shortPause.
+// wait at once. A failed one opens that breaker for shortPause (5 s), and not for a whole open
+// period, because this process has had only one failure.
 func TestTheBackoffOfABreakerEndsWithItsProbe(t *testing.T) {
 	for end, expected := range map[outcome.Kind]time.Duration{outcome.Succeeded: 0, outcome.Failed: shortPause} {
 		inFakeTime(t, halfOpenView, func(t *testing.T, g *Gate) {
 			g.SetOfflineAt(base.Now())
 			probe := admitted(t, g)
 			equal(t, g.ReadyIn(), 0)
+			// A second call is rejected while the probe runs. The backoff is its time to retry.
 			equal(t, refused(t, background, g).Retry.pause, g.ReadyIn())
 			time.AfterFunc(time.Millisecond, func() { g.End(probe, outcome.Outcome{Kind: end}) })
 			equal(t, waited(t, g), time.Millisecond+expected)
@@ -147,6 +157,8 @@ func TestTheBackoffOfABreakerEndsWithItsProbe(t *testing.T) {
 	}
 }
 
+// The call is rejected 1 ms before the end of the 60 s open period. The wait lasts only for that 1
+// ms, although a backoff would last for at least 0.5 s.
 func TestARejectionByAnOpenBreakerDoesNotDelayItsProbe(t *testing.T) {
 	inFakeTime(t, openView, func(t *testing.T, g *Gate) {
 		g.SetOfflineAt(base.Now())
@@ -156,9 +168,13 @@ func TestARejectionByAnOpenBreakerDoesNotDelayItsProbe(t *testing.T) {
 	})
 }
 
+// A single circuit goes offline if its requests for permits get no answer. Only a call sends the
+// next request. So the circuit must become ready again, even if the client rejects all calls while
+// it is offline. offlineRetry (1 s) is the time to retry of those rejections.
 func TestACircuitWithoutAnswersAboutPermitsBecomesReady(t *testing.T) {
 	inFakeTime(t, halfOpenView, func(t *testing.T, g *Gate) {
 		g.env.Settings.OnUnreachable = base.UnreachableReject
+		// A request ends without a result, and began long enough ago to take the circuit offline.
 		g.OnPermitAnswer(background, PermitAnswer{AskedAt: base.Now().Add(-g.env.Settings.UnreachableAfter)})
 		equal(t, g.ReadyIn(), 0)
 		equal(t, refused(t, background, g).Cause, causeOffline)
@@ -171,20 +187,26 @@ func TestACircuitWithoutAnswersAboutPermitsBecomesReady(t *testing.T) {
 	})
 }
 
+// A new circuit has no view until a call registers it, so the consumer must make that call. The
+// circuit stops being ready when the client goes offline, after UnreachableAfter.
 func TestAClientThatRejectsOfflineIsReadyBeforeItsFirstView(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		env := newEnvironment(false, io.Discard)
 		env.Settings.OnUnreachable = base.UnreachableReject
 		g := gateIn(env, "pay")
 		equal(t, g.ReadyIn(), 0)
+		// ReadyIn has not begun a registration, which would set this time.
 		equal(t, g.awaitViewUntil, 0)
 		time.Sleep(env.Settings.UnreachableAfter)
 		equal(t, g.ReadyIn(), offlineRetry)
 	})
 }
 
+// The first argument of WaitReady is the caller's context. The second ends when the client closes.
 func TestAWaitEndsWithItsContextOrItsClient(t *testing.T) {
 	inFakeTime(t, forcedView, func(t *testing.T, g *Gate) {
+		// The mode has no end, so the consumer is told to look again in 5 s. The 12 s below outlast
+		// two such looks.
 		equal(t, g.ReadyIn(), longestBackoff)
 		short, cancel := context.WithTimeout(background, 12*time.Second)
 		defer cancel()
@@ -201,6 +223,7 @@ func TestAWaitEndsWithItsContextOrItsClient(t *testing.T) {
 
 func TestTheQuestionsOfAHealthyCircuitNeedNoLockAndNoMemory(t *testing.T) {
 	g := streamedGate(base.CircuitView{Admit: base.AdmitAll, State: base.StateClosed, Generation: 1})
+	// The test holds the lock, so it would hang if ReadyIn or WaitReady needed it.
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	equal(t, testing.AllocsPerRun(100, func() {

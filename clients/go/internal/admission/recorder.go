@@ -42,14 +42,8 @@ import (
 //     and whether the call is a probe.
 //   - probe: a real call that tests whether the dependency is back, while the circuit is half-open.
 //   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
-//   - slow call: a call that runs for longer than the policy's slow_call_duration.
-//   - stall: a time in which this process did not run, as in a long garbage collection.
-//   - class: the kind of a failure, such as "timeout" or "503".
-//   - offline breaker: an ordinary breaker in this process. It decides while the cluster cannot,
-//     and while the cluster has suspended this client because only its calls fail.
 //   - gate: the object that has all that this process knows about one circuit. It admits or rejects
 //     the calls of that circuit.
-//   - ticket: what the client remembers about one call, from its admission to its end.
 //
 // See "When to report" in docs/internals/protocol.md.
 
@@ -57,12 +51,19 @@ import (
 // is the least time between two such reports.
 const rateReportGap = 100 * time.Millisecond
 
-// End counts the end of a call, and returns the outcome that was counted. That can differ from o. A
-// failure is ignored if the policy ignores its class. A timeout is ignored if the wait for
-// admission or a stall has used up much of the call's time.
+// End counts the end of a call, and returns the outcome that was counted. The *ticket* t is what
+// the client has remembered about the call since its admission.
+//
+// The counted outcome can differ from o. A failure is ignored if the policy ignores its *class*,
+// which is its kind, such as "timeout" or "503". A timeout is ignored if the wait for admission or
+// a *stall* has used up much of the call's time. A stall is a time in which this process did not
+// run, as in a long garbage collection.
 func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	var now base.Instant
 	var stalled time.Duration
+	// A call is *slow* if it runs for longer than the policy's slow_call_duration. With such a
+	// policy, each call has a timer, whose serial is not 0. Only those calls and timeouts need the
+	// clock here.
 	if t.timer.serial != 0 || o.Class == outcome.ClassTimeout {
 		now = base.Now()
 		stalled = g.env.Stalls.Before(now)
@@ -70,11 +71,13 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	if o.Class == outcome.ClassTimeout && t.hasLostTime(now, stalled) {
 		o = outcome.Outcome{Kind: outcome.Ignored, Cancelled: o.Cancelled}
 	} else if o.Kind == outcome.Failed && g.load.isCounted() {
+		// The circuit is adaptive. The cluster wants to know after how long its calls fail.
 		o.AddDuration(t.AdmittedAt)
 	}
 	if t.probing.Load() {
 		t.probing.Store(false)
 	}
+	// Calls that begin inside this call can be admitted as a part of it. That ends now.
 	if t.outer != nil {
 		t.outer.progress.Store(outerEnded)
 	}
@@ -83,43 +86,63 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	if o.Kind == outcome.Succeeded {
 		g.allSuccesses.Add(1)
 	}
+	// An adaptive circuit can limit how many calls run at a time. t.cohort is the counter in which
+	// the call was counted as running, and load.end frees its place.
 	if t.cohort != nil {
 		g.load.end(t, &o)
 	}
+	// If the timer no longer runs, it has counted the call as slow already. becomesSlow says that
+	// the call is slow, but has ended before the timer noticed that.
 	becomesSlow := false
 	if t.timer.serial != 0 {
 		slowAt, running := g.timed.stop(t.timer)
 		becomesSlow = running && now.Add(-stalled) >= slowAt
 		o.WasSlow = becomesSlow || !running
 	}
+	// Only a probe has t.period: the probes of its half-open period. endProbe wakes the calls that
+	// wait for this probe.
 	if t.period != nil {
 		g.endProbe(t.grant, &o)
 	}
+	// TypeClass is the name of the error's type. It becomes the class if the policy has a rule for
+	// it.
 	if o.TypeClass != "" {
 		if _, hasRule := g.view.classes[o.TypeClass]; hasRule && !g.view.ignores(o.Class) {
 			o.Class = o.TypeClass
 		}
 	}
+	// t.slotOwner is set if this call ran inside another call, and used that call's place in the
+	// limit. progress counts the failures of such inner calls. After a few, they need their own
+	// place.
 	if t.slotOwner != nil && o.Kind == outcome.Failed && !g.view.ignores(o.Class) {
 		t.slotOwner.progress.Add(1)
 	}
+	// g.breaker is the *offline breaker*, an ordinary breaker in this process. It exists while the
+	// cluster cannot decide, and while the cluster has suspended this client because only its calls
+	// fail. If the dependency recovers while the client is offline, the cluster must learn of that
+	// later. So noteOfflineCall keeps a record, until that record is reported.
 	if g.breaker != nil || g.offlineCalls.generation != 0 {
 		g.noteOfflineCall(t, &o)
 	}
+	// g.share is the probability that a success is sampled, or 0 if the node asks for no sampling.
 	draw := 0.0
 	if g.share > 0 {
 		draw = rand.Float64()
 	}
+	// The first fast path. g.quiet is the current grant while the circuit is healthy, and otherwise
+	// nil. g.room is the most successes that may be counted here before a report can be due.
 	if t.grant == g.quiet && o.Kind == outcome.Succeeded && !o.WasSlow && draw >= g.share && g.successes < g.room {
 		if g.successes++; g.successes == 1 {
 			g.successesSince = base.Now()
 		}
 		return outcome.Succeeded
 	}
+	// The second fast path.
 	if g.extendStreak(t.grant, &o, draw) {
 		return o.Kind
 	}
 
+	// The general path. refreshBreaker creates or drops the offline breaker if that is due.
 	var counted *item
 	now = base.Now()
 	g.settle(now)
@@ -129,15 +152,18 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	}
 	switch {
 	case o.Kind == outcome.Ignored || g.isOldProbe(t.grant) || (o.Kind == outcome.Failed && g.view.ignores(o.Class)):
+		// An ignored probe has shown nothing, so the offline breaker may admit another.
 		if b := g.breaker; b != nil && b.probe == t.grant {
 			b.probe = nil
 		}
 		if o.Kind = outcome.Ignored; !o.WasSlow {
 			g.record(t.grant, &outcome.Outcome{Kind: outcome.Ignored}, 1, now)
 		}
+	// This leaves out a slow probe with a permit, which was reported when it became slow.
 	case !o.WasSlow || t.permit == "":
 		counted = g.countResult(t.grant, &o, draw, now)
 	}
+	// refresh recomputes the gate's state, and whether the first fast path applies.
 	if g.refresh(now); o.Kind == outcome.Failed && counted != nil {
 		g.beginStreak(t.grant, counted, &o)
 	}
@@ -146,6 +172,7 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 
 // shareOf is the probability that a call with this outcome is sampled, if the node asks for
 // sampling.
+// The node can want failures to be sampled FailureFactor times as often as successes.
 func (g *Gate) shareOf(k outcome.Kind) float64 {
 	if k == outcome.Failed && g.report.FailureFactor > 1 {
 		return g.share * g.report.FailureFactor
@@ -157,24 +184,32 @@ func (g *Gate) shareOf(k outcome.Kind) float64 {
 // 1, is below the result of shareOf. countResult returns the call's item. It returns nil for a
 // probe, and for a call of an earlier generation or epoch.
 func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now base.Instant) *item {
+	// g.report has the node's instructions on what to report. Without its field Share, each call
+	// counts as sampled.
 	report, isFailure := &g.report, o.Kind == outcome.Failed
 	sampled := report.Share == nil || draw < g.shareOf(o.Kind) || granted.permit != ""
 	i := g.record(granted, o, 1, now)
 	if sampled {
 		i.sampled.add(o.Kind, 1)
 	}
+	// The dependency has asked for a pause, and the node wants to know at once. That failure must
+	// be the last outcome of its item, so the item is marked as complete.
 	if o.RetryAfter > 0 && report.RetryAfter {
 		i.complete = true
 		g.hurry(Urgent)
 	}
+	// g.own models the breaker that this process would have without Brama. It rejects no call, and
+	// only tells the offline breaker when to probe again. A success resets it. view.offline has the
+	// policy's rules for a breaker in this process.
 	if isFailure {
 		g.own.add(1, true, &g.view.offline, now)
 	} else {
 		g.own = ownBreaker{}
 	}
 	b := g.breaker
-	// The offline breaker admits another probe if the first has run for 30 s. The success of the
-	// first probe still counts after that, but its failure does not.
+	// A probe of the offline breaker closes that breaker, or opens it again. The breaker admits
+	// another probe if the first has run for 30 s. The success of the first probe still counts
+	// after that, but its failure does not.
 	if b.owns(granted) && (b.probe == granted || !isFailure) {
 		g.endLocalProbe(o, now)
 		return nil
@@ -182,6 +217,8 @@ func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now
 	if !g.isOrdinary(granted) {
 		return nil
 	}
+	// report.Failures asks for each failure at once. Without sampling, the first success after a
+	// failure is urgent too, because it ends the cluster's count of failures in a row.
 	if (isFailure && report.Failures) || (!isFailure && g.reportNextSuccess) {
 		g.hurry(Urgent)
 	} else if sampled && report.Share != nil {
@@ -189,10 +226,15 @@ func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now
 	}
 	if isFailure {
 		g.reportNextSuccess = g.reportNextSuccess || (report.Failures && report.Share == nil)
+		// g.runs counts the failures in a row of this process. If they are enough to open the
+		// circuit, extendRun makes new calls wait for the cluster's answer, or opens the offline
+		// breaker.
 		g.extendRun(i, o, sampled, now)
 	} else {
 		g.reportNextSuccess, g.runs = false, g.runs[:0]
 	}
+	// Two sets of recent calls are checked against the policy's failure rate. b.window opens the
+	// offline breaker. g.recent only causes a report, so that the cluster can decide.
 	rules := &g.view.offline
 	if b != nil && b.state == base.StateClosed && rules.Rate > 0 {
 		if b.window.add(o.Kind, 1, rules, now); b.window.reachesRate(rules, now) {
@@ -207,8 +249,11 @@ func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now
 	return i
 }
 
-// hurry asks for a report before the regular one. It asks only once for each urgency, until the
-// outcomes are taken.
+// hurry asks for a report now. It asks only once for each urgency, until the outcomes are taken.
+// The urgencies are:
+//   - Early: an early report that a busy node may delay for a moment, as for a sampled call.
+//   - Urgent: an early report that the node must not delay, because a decision depends on it.
+//   - Regular: the regular report, before its time. The cluster computes rates only from those.
 func (g *Gate) hurry(why Urgency) {
 	if g.hurried&why == 0 {
 		g.hurried |= why
@@ -216,6 +261,8 @@ func (g *Gate) hurry(why Urgency) {
 	}
 }
 
+// watchesRate reports whether the gate compares its own recent calls with the policy's failure
+// rate.
 func (g *Gate) watchesRate() bool { return g.report.Rates && g.view.offline.Rate > 0 }
 
 // isFailing reports whether the recent calls of this process reach the failure rate. The policy
@@ -231,6 +278,8 @@ func (g *Gate) isFailing(now base.Instant) (failing bool) {
 // isOrdinary reports whether the call belongs to the current generation and epoch, and has no
 // permit. Only such calls count for failures in a row and for rates.
 func (g *Gate) isOrdinary(granted *grant) bool {
+	// g.current is the grant that a call would get now. A call has noGeneration if it was admitted
+	// while the circuit had no view.
 	return granted.epoch == g.current.epoch && granted.permit == "" &&
 		(granted.generation == g.current.generation || granted.generation == noGeneration)
 }
@@ -255,6 +304,7 @@ func (g *Gate) beginEpoch(now base.Instant) {
 // record adds outcomes to their item, and returns it.
 func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base.Instant) *item {
 	w := &g.outcomes
+	// This ends the streak, because its item can move in memory.
 	g.streak.grant = nil
 	if g.isOldProbe(granted) {
 		granted, o = &grant{generation: granted.generation, epoch: g.current.epoch, permit: granted.permit}, &outcome.Outcome{Kind: outcome.Ignored}
@@ -264,10 +314,14 @@ func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base
 	// which counts only in the totals.
 	late := granted.generation != noGeneration && granted.generation < max(g.current.generation, 1)
 	i, rule := &w.old, g.view.ruleOf(o.Class)
+	// Alone says that the client has no cluster or is closed. All outcomes then go to w.old. A late
+	// call keeps its generation if it has a permit, or if the dependency has asked for a pause.
 	if !g.env.Alone.Load() && granted.epoch == g.current.epoch && (!late || granted.permit != "" || o.RetryAfter > 0) {
+		// Begin a new item if the last one cannot store the details of this failure.
 		w.makeRoomFor(&o.Failure)
 		i = w.itemFor(granted, o.Kind, rule, now)
 	}
+	// report.Order says that the node also wants the order of successes and failures.
 	i.count(o, count, g.report.Order && i != &w.old)
 	if o.Kind == outcome.Failed {
 		i.rule = rule
@@ -276,13 +330,17 @@ func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base
 	if granted.permit != "" {
 		g.hurry(Urgent)
 	} else if g.hasPeriod(granted) && g.isOrdinary(granted) {
+		// w.period adds up the calls since the last regular report, from which the cluster computes
+		// rates. It has nothing to do with the half-open period of a probe.
 		if w.period.began == 0 {
 			w.period.began = now
 		}
 		w.period.count(o, count, g.report.Order)
+		// The kinds up to Failed are success and failure.
 		if o.Kind <= outcome.Failed && g.watchesRate() {
 			g.recent.add(o.Kind, count, &g.view.offline, now)
 		}
+		// The node can ask for a regular report after each EveryCalls calls.
 		if limit := g.report.EveryCalls; limit > 0 && w.period.calls.Calls() >= limit {
 			g.hurry(Regular)
 		}
@@ -297,6 +355,7 @@ func (g *Gate) keepFailure(i *item, o *outcome.Outcome) {
 	if !g.env.Settings.Standalone {
 		i.lastFailure = o.Failure
 	}
+	// Only the first items get facts, so that all items of a circuit fit into one request.
 	if w := &g.outcomes; o.Facts != nil && (i == &w.old || len(w.items) <= maxItemsWithFacts) {
 		i.facts.Add(&o.Failure, o.DurationMs)
 	}
@@ -322,6 +381,8 @@ func (g *Gate) settle(now base.Instant) {
 		// only in the totals. Those that had ended before stay as they are.
 		g.settledPause, g.current = p, &grant{generation: g.current.generation, epoch: g.current.epoch + 1}
 		if !g.env.Alone.Load() {
+			// The view can be out of date too, so calls wait for a fresh one until staleUntil.
+			// endHold forgets the failures in a row, and ends any wait of calls for their report.
 			g.staleUntil = now.Add(g.env.Settings.AcquireTimeout)
 			g.endHold()
 		}
@@ -333,6 +394,7 @@ func (g *Gate) settle(now base.Instant) {
 // settleSuccesses moves the successes of the fast path into their item.
 func (g *Gate) settleSuccesses() {
 	if count := g.successes; count > 0 {
+		// As on the general path, a success resets the model g.own.
 		g.successes, g.own = 0, ownBreaker{}
 		if i := g.record(g.current, &outcome.Outcome{Kind: outcome.Succeeded}, count, g.successesSince); g.report.Share == nil {
 			i.sampled.add(outcome.Succeeded, count)

@@ -48,12 +48,6 @@ defmodule Brama.Admission.Decide do
   #     open the circuit, and ends when the cluster has answered their report.
   #   - offline breaker: an ordinary breaker in this VM. It decides while the cluster cannot, and
   #     while the cluster has suspended this client because only its calls fail.
-  #   - heard mode: a mode (an operator's order to reject or admit all calls) that the client has
-  #     learned from a node that is cut off from the majority. It applies only if no other node can
-  #     decide.
-  #   - shedding: an adaptive circuit rejects a part of the calls, because its dependency is
-  #     overloaded or down. Its *limit* says how many calls may run at a time.
-  #   - ramp: after a circuit has closed, the share of admitted calls rises gradually to all.
   #   - generation: a number that the cluster raises when a circuit changes its state, and when an
   #     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in
   #     which it was admitted.
@@ -137,6 +131,10 @@ defmodule Brama.Admission.Decide do
     decision = State.decision(circuit)
     deadline = deadline(caller, decision)
     remind(key, deadline)
+
+    # The circuit can have no view (`:missing`), or one that may be out of date (`:stale`). The part
+    # of the client that fetches views then learns how long this caller can wait. A circuit gets its
+    # first view by being registered in the cluster.
     if decision in [:missing, :stale], do: circuit.link.hurry(deadline - caller.since)
     circuit = if decision == :missing, do: State.register(circuit), else: circuit
     update_in(circuit.admission.waiting, &:gb_trees.insert(key, caller, &1))
@@ -152,9 +150,11 @@ defmodule Brama.Admission.Decide do
       decision not in [:ask, :hold, :missing, :stale] ->
         nil
 
+      # The caller has already waited for a probe, and is rejected at `gives_up_at` at the latest.
       permit.sibling ->
         min(since + longest, caller.gives_up_at)
 
+      # The circuit is half-open, and the caller waits for a permit.
       decision == :ask ->
         wait_deadline(permit, longest)
 
@@ -185,11 +185,15 @@ defmodule Brama.Admission.Decide do
   def waited(%{admission: %{siblings: siblings}} = circuit, key) when is_map_key(siblings, key) do
     {caller, without} = pop_in(circuit.admission.siblings[key])
 
+    # `passed` has the overdue siblings that were admitted beside a probe. Find a probe of this
+    # sibling that has room for another.
     probe =
       Enum.find(Siblings.probes_beside(circuit, caller), &(length(&1.passed) < @max_overdue))
 
     cond do
       probe && Clock.passed?(wait_deadline(caller.permit, @sibling_wait)) ->
+        # Monitor the sibling, so that the calls inside it pass too. `Brama.available?/2` only asks,
+        # and runs no call.
         monitor = if caller.via != :available, do: Process.monitor(hd(caller.lineage))
 
         put_in(without.running.calls[probe.permit.monitor].passed, [monitor | probe.passed])
@@ -209,6 +213,9 @@ defmodule Brama.Admission.Decide do
     with {caller, rest} <- :gb_trees.take_any(key, circuit.admission.waiting),
          deadline when deadline != nil <- deadline(caller, decision) do
       if Clock.passed?(deadline) do
+        # If no view has come, a node that is cut off from the majority may still have told of an
+        # operator's order to reject or admit all calls, the *heard mode*. `end_wait` lets that
+        # order decide, and `publish` writes the result into the gate.
         circuit = if decision in [:missing, :stale], do: State.end_wait(circuit), else: circuit
         circuit = Recorder.publish(put_in(circuit.admission.waiting, rest))
 
@@ -216,12 +223,14 @@ defmodule Brama.Admission.Decide do
           circuit.gate.admit in [:all, :none] and State.heard_mode(circuit) != nil ->
             decide(circuit, circuit.gate.admit, caller)
 
+          # Without a view, the call passes if the offline breaker would admit it.
           decision in [:missing, :stale] and State.admits_alone?(circuit) ->
             admit(circuit, caller, [])
 
           decision == :ask ->
             refuse(circuit, key, caller, 0)
 
+          # In a half-open circuit, the hold waits for the answer to the report of a probe.
           decision == :hold and circuit.view.admit == :ask ->
             advise(circuit, caller, 0)
 
@@ -243,6 +252,7 @@ defmodule Brama.Admission.Decide do
   @spec follow_gate(State.t()) :: State.t()
   def follow_gate(%{gate: gate, admission: admission} = circuit) do
     cond do
+      # `:share` is a closed circuit that admits only a part of the calls.
       gate.admit in [:all, :share] ->
         %{circuit | admission: %{admission | advice: %Advice{}, cancellations: %Cancellations{}}}
 
@@ -258,12 +268,16 @@ defmodule Brama.Admission.Decide do
   @spec serve(State.t()) :: State.t()
   def serve(%{admission: %{waiting: waiting, granted: granted}} = circuit) do
     cond do
+      # The requests for permits get no answer, so the offline breaker decides. A recent call causes
+      # another request, for which no caller waits.
       Permits.asks_alone?(circuit) ->
         circuit |> Permits.ask() |> serve()
 
+      # The waiting siblings can be decided now, as after the end of their probe.
       Siblings.due?(circuit) ->
         circuit |> wake_siblings() |> serve()
 
+      # No call has taken the permit, and the circuit's state has changed since it came.
       granted && (circuit.gate.epoch != granted.epoch or circuit.gate.admit not in [:ask, :hold]) ->
         circuit |> Permits.give_back() |> serve()
 
@@ -272,7 +286,9 @@ defmodule Brama.Admission.Decide do
 
       true ->
         {key, caller, rest} = :gb_trees.take_smallest(waiting)
-        # The view can have changed since the caller has read the gate.
+        # `slot_owner` is the running call inside which this call has begun, if it may pass with
+        # that outer call. Look it up again, because the view can have changed since the caller read
+        # the gate.
         caller =
           update_in(
             caller.permit.slot_owner,
@@ -306,14 +322,15 @@ defmodule Brama.Admission.Decide do
   # 1. Inside a probe. The call shares the permit of that probe.
   defp decide(circuit, :inside_probe, caller), do: admit(circuit, caller, @beside_probe)
 
-  # 2. View. It is out of date (`:stale`), or there is none (`:missing`). If a heard mode applies,
-  # the decision is that of the mode, and these clauses are not reached.
+  # 2. View. It is out of date (`:stale`), or there is none (`:missing`). If an operator's order
+  # applies as a heard mode, the decision is that of the order, and these clauses are not reached.
   defp decide(_circuit, :stale, _caller), do: :wait
   defp decide(_circuit, :missing, _caller), do: :register
 
   # 3. Offline breaker, while it is half-open. An open one uses the clause of check 5, and a closed
   # one that of check 9.
   defp decide(%{breaker: breaker} = circuit, :local_probe, caller) do
+    # One probe runs at a time. If it has not ended by `probe_until`, another call may probe.
     if breaker.probe_until == nil or Clock.passed?(breaker.probe_until) do
       until = Clock.deadline(breaker.rules.probe_timeout)
       admit(put_in(circuit.breaker.probe_until, until), caller, expires: until)
@@ -328,6 +345,7 @@ defmodule Brama.Admission.Decide do
   # 5. Open.
   defp decide(circuit, :none, caller) do
     case Clock.left(circuit.gate.retry_at) do
+      # The open period has passed, but the next view has not come.
       0 -> advise(circuit, caller, 0)
       left -> reject(circuit, caller, left)
     end
@@ -338,6 +356,7 @@ defmodule Brama.Admission.Decide do
     {epoch, until} = admission.pause || {nil, nil}
 
     cond do
+      # The caller has exited, so it must not use up a permit.
       not Process.alive?(pid) ->
         circuit
 
@@ -358,14 +377,16 @@ defmodule Brama.Admission.Decide do
     end
   end
 
-  # 7. Shedding and limit.
+  # 7. *Shedding*: an adaptive circuit rejects a part of the calls, because its dependency is
+  # overloaded or down. If the view has a *limit* on the calls that run at a time, `Load.admit/2`
+  # checks that. Otherwise a random share of the calls passes.
   defp decide(%{view: %{shedding: %{}} = view} = circuit, :share, %{permit: permit} = caller) do
     {passes?, circuit} =
       cond do
         # A call inside another running call of this circuit passes with that outer call.
         permit.slot_owner -> {true, circuit}
         view.limit -> get_and_update_in(circuit.reports.load, &Load.admit(&1, permit.paid))
-        # The call has passed the random draw already, in `Brama.available?/2`.
+        # `paid`: the call has passed the random draw already, in `Brama.available?/2`.
         permit.paid -> {true, circuit}
         true -> {:rand.uniform() < View.admitted_share(view), circuit}
       end
@@ -373,7 +394,8 @@ defmodule Brama.Admission.Decide do
     if passes?, do: admit(circuit, caller, []), else: shed(circuit, caller, view.shedding)
   end
 
-  # 8. Ramp, only without shedding.
+  # 8. *Ramp*: after a circuit has closed, the share of admitted calls rises gradually to all. There
+  # is no ramp during shedding.
   defp decide(circuit, :share, caller) do
     if :rand.uniform() < View.admitted_share(circuit.view),
       do: admit(circuit, caller, []),
@@ -394,6 +416,8 @@ defmodule Brama.Admission.Decide do
       remind(key, caller.gives_up_at)
       put_in(circuit.admission.siblings[key], put_in(caller.permit.sibling, true))
     else
+      # Note when the call was rejected, to see whether a cancellation of the probe follows. A
+      # rejection that a fallback answers cancels nothing, so it gets no time.
       at = if not (permit.fallback and caller.via == :call), do: Clock.now()
       circuit |> Siblings.note_rejection(caller, at) |> advise(caller, pause)
     end
@@ -416,6 +440,8 @@ defmodule Brama.Admission.Decide do
     )
   end
 
+  # Rejects a call because of shedding. `Backlog.spread/3` gives each call another time to retry, so
+  # that the rejected calls do not all return at once.
   defp shed(circuit, caller, %{reason: reason} = shedding) do
     changes = %{reason: reason, reason_text: reason || "", explanation: shedding.explanation}
     retry_after = shedding.retry_after || @retry_soon
@@ -434,10 +460,14 @@ defmodule Brama.Admission.Decide do
     gate = %{circuit.gate | status: State.public_status(circuit, :none)}
     {:error, status} = Gate.reject(gate, retry_after)
     GenServer.reply(caller.from, {:error, Map.merge(status, changes)})
+    # The client models the breaker that this VM would have without Brama, to choose when to probe
+    # without the cluster. Rejected calls count for that model.
     Recorder.count_rejection(circuit)
   end
 
   defp admit(%{gate: gate} = circuit, %{from: {pid, _}} = caller, fields) do
+    # This process monitors a probe (only probes have `expires`), a call that can become slow, and a
+    # call from `Brama.acquire/2`. So such a call ends even if its caller is killed.
     tracked? = fields[:expires] || Gate.tracks?(gate, caller.via)
     monitor = fields[:monitor] || if(tracked?, do: Process.monitor(pid))
     times = [started: System.monotonic_time(), slow_at: Clock.deadline(gate.slow_ms)]
@@ -445,6 +475,7 @@ defmodule Brama.Admission.Decide do
     %Permit{} =
       permit = struct!(caller.permit, [epoch: gate.epoch, monitor: monitor] ++ times ++ fields)
 
+    # An adaptive circuit counts the call as running.
     permit = Load.begin(permit, Load.slot(circuit.reports.load))
     GenServer.reply(caller.from, {:ok, %{permit | gate: gate}})
     if monitor, do: Running.track(circuit, permit, caller), else: circuit

@@ -49,6 +49,7 @@ defmodule Brama.Admission.Gate do
 
   @type t :: %__MODULE__{}
 
+  # So far below 0 that late additions never make a retired counter positive.
   @retired -(2 ** 62)
   # The indexes in `shared`: the rejected and the ignored calls, the time of the last success, the
   # count of successes that wakes the process, whether a report waits, since when the circuit is
@@ -64,6 +65,7 @@ defmodule Brama.Admission.Gate do
   # `@told_circuit`, and then `@told_log`.
   @told_circuit 1
   @told_log 2
+  # The value at `@idle_since` for a circuit that must not be removed: a time that never comes.
   @never 2 ** 62
 
   @spec new() :: t()
@@ -83,6 +85,8 @@ defmodule Brama.Admission.Gate do
 
   @spec delete(Name.t()) :: true
   def delete(name) do
+    # `WorkQueue` lists the circuits that have something for the next report, so that the report
+    # need not ask idle ones.
     for {_, gate} <- :ets.take(__MODULE__, name), do: WorkQueue.delete(name, gate.pid)
     true
   end
@@ -112,6 +116,7 @@ defmodule Brama.Admission.Gate do
   end
 
   defp counters do
+    # Select only these three fields, so that the rest of each gate is not copied.
     gate = %{pid: :"$1", successes: :"$2", shared: :"$3"}
     :ets.select(__MODULE__, [{{:_, gate}, [], [{{:"$1", :"$2", :"$3"}}]}])
   end
@@ -143,6 +148,8 @@ defmodule Brama.Admission.Gate do
   `Brama` that asks. The process also monitors each probe, whatever this function says.
   """
   @spec tracks?(t(), Decide.via()) :: boolean()
+  # A program reports the end of a call from `Brama.acquire/2` itself, and can exit before it does.
+  # A call from `Brama.call/3` needs a timer only if it can become slow.
   def tracks?(gate, via), do: via == :acquire or (via == :call and gate.slow_ms != nil)
 
   @doc "Counts a success. Returns false, and counts none, if the epoch of this gate is over."
@@ -150,6 +157,10 @@ defmodule Brama.Admission.Gate do
   def count_success(gate) do
     note_success(gate)
     count = :atomics.add_get(gate.successes, 1, 1)
+
+    # The circuit's process does not know of this count. So the first success lists the circuit for
+    # the next report. At the count `@wake_at`, a report can be due at once, so the process is
+    # woken.
     if count == 1, do: WorkQueue.add(gate.pid)
     if count == :atomics.get(gate.shared, @wake_at), do: send(gate.pid, :collect)
     count > 0
@@ -161,6 +172,8 @@ defmodule Brama.Admission.Gate do
 
   @doc "Whether a call of this VM has succeeded after the millisecond of this monotonic time."
   @spec succeeded_since?(t(), integer() | nil) :: boolean()
+  # A timeout in the wait for a pool's connection is ignored if another call has succeeded
+  # meanwhile, because the dependency then works.
   def succeeded_since?(_gate, nil), do: false
 
   def succeeded_since?(gate, time),
@@ -178,8 +191,12 @@ defmodule Brama.Admission.Gate do
   @spec reject(t(), non_neg_integer() | nil) :: {:error, Status.t()}
   def reject(gate, retry_after) do
     count(gate, :rejected)
+
+    # A consumer of a queue pauses after a rejection, if the circuit admits some calls and so cannot
+    # say in advance which will pass.
     Readiness.back_off(gate.readiness, retry_after)
 
+    # Only the first rejected call tells the process, for the line in the log.
     if :atomics.get(gate.shared, @rejecting) == 0 and
          :atomics.compare_exchange(gate.shared, @rejecting, 0, @told_circuit) == :ok,
        do: send(gate.pid, {:rejected, gate.cause})
@@ -211,6 +228,7 @@ defmodule Brama.Admission.Gate do
   @spec wake_at(t(), pos_integer() | nil) :: term()
   def wake_at(gate, count) do
     :atomics.put(gate.shared, @wake_at, count || 0)
+    # The counter can have passed `count` already, and no caller would then see that value.
     if count && :atomics.get(gate.successes, 1) >= count, do: send(gate.pid, :collect)
   end
 

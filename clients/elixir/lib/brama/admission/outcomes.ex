@@ -57,12 +57,16 @@ defmodule Brama.Admission.Outcomes do
   @type stamp :: {integer(), non_neg_integer()}
 
   @max_items 128
+  # From this number of items on, an outcome joins the last item of its generation whatever its
+  # rule.
   @crowded 64
+  # So many of the newest items keep their whole error.
   @max_errors 8
   @max_classes 16
   @max_facts 16
   # The facts of an item end at this size, so that all items of a circuit fit into one request.
   @max_facts_bytes 4_096
+  # The node's limit for each count of an item. A busy VM reaches it in a long outage.
   @max_count 1_000_000_000
 
   @doc """
@@ -70,6 +74,8 @@ defmodule Brama.Admission.Outcomes do
   """
   @spec add(t(), Outcome.t(), View.t(), stamp()) :: t()
   def add(outcomes, %{count: count} = outcome, view, cutoff) when count > @max_count do
+    # In a large fleet, only a random share of the calls counts for failures in a row. `sampled` is
+    # how many of the outcome's calls do.
     sampled = min(outcome.sampled, @max_count)
 
     outcomes
@@ -83,8 +89,13 @@ defmodule Brama.Admission.Outcomes do
 
   def add(outcomes, outcome, view, cutoff) do
     count = length(outcomes.items)
+
+    # `view.report` has the node's instructions. The period is needed if the node computes rates, or
+    # wants a report after each `every_calls` calls.
     periodic? = view.report["rates"] || view.report["every_calls"]
     outcomes = if periodic?, do: add_to_period(outcomes, outcome, view, cutoff), else: outcomes
+    # Find the newest item of the outcome's generation. An outcome with a `permit_id` is that of a
+    # probe, and shares no item.
     other? = &(&1.generation != outcome.generation or &1.permit_id != nil)
     {newer, older} = Enum.split_while(outcomes.items, other?)
     last = if outcome.permit_id == nil, do: List.first(older)
@@ -122,6 +133,7 @@ defmodule Brama.Admission.Outcomes do
     {items, %__MODULE__{period: if(not regular?, do: outcomes.period)}}
   end
 
+  # A new item follows. The items beyond the newest 8 replace their error with its text.
   defp release_errors(items) do
     {newer, older} = Enum.split(items, @max_errors - 1)
     newer ++ Enum.map(older, &release_error/1)
@@ -132,6 +144,9 @@ defmodule Brama.Admission.Outcomes do
 
   defp release_error(item), do: item
 
+  # Whether the outcome may join this item. If the node obeys a dependency's `Retry-After`, a
+  # failure with one must be the last outcome of its item. The `rule` of an item is `:any` until its
+  # first failure.
   defp continues?(item, outcome, view) do
     ended? = view.report["retry_after"] && item.details[:retry_after_ms]
 
@@ -150,6 +165,7 @@ defmodule Brama.Admission.Outcomes do
   defp period(%{period: period}, view, cutoff),
     do: if(period && period.generation == view.generation && period.began > cutoff, do: period)
 
+  # The newest item of the period's generation carries the period. Without one, an empty item does.
   defp with_period(items, period) do
     case Enum.split_while(items, &(&1.generation != period.generation)) do
       {newer, [last | older]} -> newer ++ [%{last | period: period} | older]
@@ -174,6 +190,7 @@ defmodule Brama.Admission.Outcomes do
     if facts_fit?(item, outcome) do
       key = facts_key(outcome)
       {{_, old}, others} = List.keytake(item.facts, key, 0) || {{key, %{failures: 0}}, item.facts}
+      # An item counts at most 16 classes, and its facts must not name any other.
       class = if is_map_key(item.result_classes, class), do: class, else: ""
       entry = Map.merge(facts, %{class: class, failures: old.failures + outcome.count})
       entry = if ms = outcome.duration_ms, do: Map.put(entry, :duration_ms, ms), else: entry
@@ -197,6 +214,7 @@ defmodule Brama.Admission.Outcomes do
   defp facts_key(outcome), do: {outcome.class, Facts.key(outcome.facts)}
 
   defp put(item, %{kind: kind} = outcome) when kind in [:successes, :failures] do
+    # `was_slow` marks the end of a call that `summary` has already counted as slow.
     in_time = if outcome.was_slow, do: 0, else: outcome.count
 
     %{
@@ -236,6 +254,9 @@ defmodule Brama.Admission.Outcomes do
 
   defp increase(counts, key, count), do: Map.update(counts, key, count, &(&1 + count))
 
+  # Makes the message for an item. `results` is sent only with slow calls, and `consecutive` only if
+  # the node asks for a random `share` or some calls were left out. Otherwise both would repeat
+  # `summary`.
   defp to_wire(item, report) do
     sample = &if(report["rates"], do: sample(item.period[&1]))
     results = %{summary: item.results, classes: item.result_classes, sample: sample.(:results)}
@@ -254,6 +275,8 @@ defmodule Brama.Admission.Outcomes do
     |> Map.reject(fn {_, value} -> value == nil end)
   end
 
+  # The counts for a rate. The protocol calls them `sample`, but they cover all calls of the period,
+  # and have nothing to do with the random share in `sampled`.
   defp sample(summary) do
     [successes, failures, slow] =
       for kind <- [:successes, :failures, :slow], do: summary[kind] || 0

@@ -40,17 +40,10 @@ defmodule Brama.Admission.Recorder do
   #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. The
   #     breaker in this VM numbers its states as the cluster does. Each call remembers the epoch of
   #     its admission, so that its outcome cannot change a later state.
-  #   - item: one entry of a report. It has the added-up outcomes of some calls of one circuit.
   #   - probe: a real call that tests whether the dependency is back, while the circuit is
   #     half-open.
   #   - offline breaker: an ordinary breaker in this VM. It decides while the cluster cannot, and
   #     while the cluster has suspended this client because only its calls fail.
-  #   - own breaker: a model of the breaker that this VM would have without Brama. It rejects no
-  #     call. The client uses it to choose when to test the dependency without the cluster.
-  #   - ramp: after a circuit has closed, the share of admitted calls rises gradually to all.
-  #   - shedding: an adaptive circuit rejects a part of the calls, because its dependency is
-  #     overloaded or down.
-  #   - stream: a connection on which a node sends each change of a circuit at once.
   #
   # See "When to report" and "Hold" in docs/internals/protocol.md.
 
@@ -78,8 +71,11 @@ defmodule Brama.Admission.Recorder do
     :repeats,
     # The running calls of an adaptive circuit, and its limit.
     :load,
-    # The outcomes that wait for a report.
+    # The outcomes that wait for a report. They are added up in *items*, the entries of a report.
     outcomes: %Outcomes{},
+    # The *own breaker* is not the offline breaker, but a model of the breaker that this VM would
+    # have without Brama. It rejects no call, and only tells the offline breaker when to probe
+    # again.
     own: %OwnBreaker{},
     # A recovery of the dependency that this VM has seen offline, and must still report.
     offline: %OfflineCalls{},
@@ -102,6 +98,7 @@ defmodule Brama.Admission.Recorder do
 
   @type t :: %__MODULE__{}
 
+  # The least milliseconds between two reports that the failure rate causes.
   @rate_report_gap 100
 
   @spec new() :: t()
@@ -148,19 +145,27 @@ defmodule Brama.Admission.Recorder do
           status: State.public_status(circuit, admit),
           cause: State.cause(circuit, admit),
           pause: circuit.pause,
+          # For an adaptive circuit: the counters of its running calls, and whether it rejects
+          # nearly all calls because the dependency is down.
           slot: Load.slot(circuit.reports.load),
           down: view.shedding[:down],
+          # When a consumer of a queue should try its next call.
           readiness: Readiness.of(circuit, admit, old.readiness),
+          # While a probe runs, callers must ask this process, which knows the calls inside it.
           probing: Probes.guarded?(circuit),
           options: circuit.options,
           follows: circuit.follows,
           retry_at: State.retry_at(circuit),
+          # Callers reject calls by themselves until this time. The own breaker would then admit a
+          # call, so this process must count the next rejection for it.
           counts_at:
             if(admit == :none and counts_rejection?(circuit), do: circuit.reports.own.probe_at)
       }
 
       gate = %{gate | slow_ms: view.slow_ms, every_ms: view.report["every_ms"]}
       Gate.publish(gate, old, circuit.name)
+      # `view.report` has the node's instructions on what to report. Its `every_ms` is the longest
+      # time between two regular reports, which the sender of the reports must know.
       if gate.every_ms != old.every_ms, do: WorkQueue.put_interval(circuit.name, gate.every_ms)
 
       if gate.every_ms not in [nil, old.every_ms],
@@ -169,12 +174,16 @@ defmodule Brama.Admission.Recorder do
       Gate.wake_at(gate, next_urgent_success(circuit))
       %{circuit | gate: gate}
     else
+      # Each epoch has its own counter of successes. Record the rest of the old counter for the old
+      # epoch, and then publish the gate with a new one.
       {count, gate} = Gate.renew(old, epoch)
       %{circuit | gate: %{gate | admit: nil}} |> collect(old, :successes, count) |> publish()
     end
   end
 
   defp next_urgent_success(%{reports: reports, view: %{report: report}} = circuit) do
+    # An offline breaker with a failure rate must count each success at its time. With
+    # `every_calls`, the node asks for a regular report after that number of calls.
     timed? = circuit.breaker && circuit.breaker.rules[:rate]
     every = report["every_calls"]
 
@@ -213,6 +222,8 @@ defmodule Brama.Admission.Recorder do
         true
 
       true ->
+        # `rule` is the kind of failure that the policy counts apart, such as "503", or `nil` for
+        # all others. `hold_after` is how many such failures in a row begin a hold.
         {count, _, _} = Map.get(circuit.reports.runs, rule, {0, nil, nil})
         limit = View.hold_after(view, rule)
         limit != nil and max(count, circuit.status.failure_count) + 1 >= limit
@@ -223,9 +234,12 @@ defmodule Brama.Admission.Recorder do
   @spec finish(State.t(), Outcome.t(), tuple(), integer() | nil) ::
           {[Telemetry.event()], State.t()}
   def finish(circuit, outcome, epoch, started) do
+    # The policy can ignore this kind of failure, or count it under a rule of its own.
     %{kind: kind} = outcome = State.classify(circuit, outcome)
     name = Map.get(%{successes: :success, failures: :failure}, kind, :ignored)
 
+    # A call that runs too long is counted as *slow* while it still runs. Its end adds nothing if
+    # it is ignored, or if it is a probe with the cluster's permit, which is reported already.
     {events, circuit} =
       if outcome.was_slow and (kind == :ignored or outcome.permit_id != nil) do
         {[], circuit}
@@ -241,6 +255,8 @@ defmodule Brama.Admission.Recorder do
     {events ++ [Events.call_stop(circuit.status, name, started)], circuit}
   end
 
+  # Updates the circuit's status. While all calls are rejected, the status keeps the reason for
+  # that, and does not take that of a later failure.
   defp note(circuit, %{kind: :successes}, time),
     do: put_in(circuit.status.last_success_time, time)
 
@@ -254,6 +270,9 @@ defmodule Brama.Admission.Recorder do
 
   defp note(circuit, _outcome, _time), do: circuit
 
+  # Remembers the last failure and the last successful probe while the cluster cannot decide
+  # (`cut_off?`), so that the cluster learns of a recovery later. `offline.generation` is set while
+  # that record waits for its report, and a failure in that time still belongs in it.
   defp note_offline(circuit, %{kind: :failures}, _epoch, _started) do
     if circuit.reports.offline.generation || State.cut_off?(circuit),
       do: update_in(circuit.reports.offline, &OfflineCalls.failure/1),
@@ -276,6 +295,7 @@ defmodule Brama.Admission.Recorder do
 
   defp note_offline(circuit, _outcome, _epoch, _started), do: circuit
 
+  # Adds the successes after such a probe to that record.
   defp count_offline(%{reports: %{offline: %{probe_began: nil}}} = circuit, _outcome), do: circuit
 
   defp count_offline(circuit, %{kind: :successes, was_slow: false, count: count}),
@@ -290,11 +310,14 @@ defmodule Brama.Admission.Recorder do
   @spec online(State.t()) :: State.t()
   def online(%{reports: reports} = circuit) do
     case OfflineCalls.online(reports.offline, circuit.view) do
+      # There is nothing to tell, or the view needs no news, as when the circuit is closed.
       %{generation: nil} ->
         forget_offline(circuit)
 
       offline ->
         reports = %{reports | offline: offline, recorded: reports.recorded + 1}
+        # `parked` are waiting requests such as a flush. Each waits for the answer to the outcome
+        # with the number `mark`.
         parked = Enum.map(circuit.parked, &%{&1 | mark: reports.recorded})
         request(%{circuit | reports: reports, parked: parked}, :urgent)
     end
@@ -333,10 +356,12 @@ defmodule Brama.Admission.Recorder do
   """
   @spec record(State.t(), Outcome.t(), tuple()) :: State.t()
   def record(circuit, outcome, {cluster_id, generation, local_generation}) do
+    # The generation of a replaced cluster means nothing, so such a call counts in the totals only.
     generation = if cluster_id in [nil, circuit.cluster_id], do: generation, else: 0
     outcome = %{outcome | generation: generation, sampled: outcome.count}
     circuit = follow_own(%{circuit | active_at: Clock.now()}, outcome)
 
+    # A *local probe* is a probe of the offline breaker.
     local_probe? =
       match?(%{state: :half_open, generation: ^local_generation}, circuit.breaker) and
         outcome.kind in [:successes, :failures]
@@ -359,6 +384,8 @@ defmodule Brama.Admission.Recorder do
     |> feed_breaker(outcome, local_generation)
   end
 
+  # The offline breaker counts the calls that it has admitted in its current state. A closed one
+  # also counts the calls that began before it existed.
   defp feed_breaker(%{breaker: %{} = breaker} = circuit, outcome, generation)
        when generation == breaker.generation or (generation == nil and breaker.state == :closed),
        do: State.put_breaker(circuit, record_locally(circuit, outcome))
@@ -371,6 +398,9 @@ defmodule Brama.Admission.Recorder do
 
   defp feed_breaker(circuit, _outcome, _generation), do: circuit
 
+  # An `inherited` breaker was not opened by its own count of failures, but for example because the
+  # shared circuit was open. After a failed probe, a whole open period could be far too long. So the
+  # own breaker says how long it stays open.
   defp record_locally(
          %{breaker: %{state: :half_open, inherited: true}} = circuit,
          %{kind: :failures} = outcome
@@ -387,6 +417,7 @@ defmodule Brama.Admission.Recorder do
   def own_period(circuit),
     do: OwnBreaker.period(circuit.reports.own, circuit.view.offline, Clock.now())
 
+  # Opens the own breaker, as if enough calls had failed.
   @spec open_own(State.t()) :: State.t()
   def open_own(circuit),
     do: update_in(circuit.reports.own, &OwnBreaker.open(&1, circuit.view.offline, Clock.now()))
@@ -396,14 +427,20 @@ defmodule Brama.Admission.Recorder do
   """
   @spec count_rejection(State.t()) :: State.t()
   def count_rejection(circuit) do
+    # A *mode* is an operator's order to reject or admit all calls. `:share` says that only a part
+    # of the calls is admitted: by an adaptive circuit (*shedding*), or just after a closing
+    # (*ramp*).
     if circuit.gate.admit != :share and counts_rejection?(circuit),
       do: add_own(circuit, :rejected, 1),
       else: circuit
   end
 
+  # A *heard* mode is one that a node has told while it was cut off from the majority.
   defp counts_rejection?(%{view: view} = circuit),
     do: view.admit != :missing and view.mode == nil and State.heard_mode(circuit) == nil
 
+  # Counts an outcome for the own breaker, which a success resets. `:missing` says that the circuit
+  # has no view, and so no rules for that model.
   defp follow_own(%{view: %{admit: :missing}} = circuit, _outcome), do: circuit
   defp follow_own(circuit, %{kind: :successes}), do: put_in(circuit.reports.own, %OwnBreaker{})
 
@@ -416,15 +453,18 @@ defmodule Brama.Admission.Recorder do
     do:
       update_in(circuit.reports.own, &OwnBreaker.add(&1, kind, calls, view.offline, Clock.now()))
 
+  # Stores an outcome for the next report, and begins the hold or the early report that it needs.
   defp enqueue(%{view: view} = circuit, outcome) do
     current? = outcome.generation == view.generation
     probe? = outcome.permit_id != nil or outcome.kind in [:successes, :failures]
 
     {circuit, outcome} =
       cond do
+        # `:ask` says that the circuit is half-open, so this outcome can close or open it.
         current? and view.admit == :ask and probe? ->
           {hold(circuit), outcome}
 
+        # The cluster's permit for a probe goes back at once, so that another call can get one.
         outcome.permit_id ->
           {request(circuit, :urgent), outcome}
 
@@ -456,6 +496,9 @@ defmodule Brama.Admission.Recorder do
     if full?, do: request(put_in(circuit.reports.regular, true), :can_wait), else: circuit
   end
 
+  # Asks for a report when the recent calls of this VM reach the policy's failure rate. It must be a
+  # regular one, because the cluster computes rates only from those. `view.offline` has the policy's
+  # rules in the form that this VM can check.
   defp watch_rate(
          %{view: %{report: %{"rates" => true}, offline: %{rate: rate} = rules}} = circuit,
          outcome
@@ -478,6 +521,9 @@ defmodule Brama.Admission.Recorder do
 
   defp watch_rate(circuit, _outcome), do: circuit
 
+  # A failure rate needs a minimum of calls, so even successes can complete it. This is how many
+  # more successes would do so: 0 if the rate is reached now, and `nil` if only failures can reach
+  # it.
   defp missing_calls(%{view: %{offline: rules}} = circuit),
     do: rules[:rate] && Window.missing_calls(circuit.reports.window, rules)
 
@@ -485,6 +531,7 @@ defmodule Brama.Admission.Recorder do
        when share != nil and outcome.kind in [:successes, :failures] do
     circuit = draw(circuit)
     {share, gap} = circuit.reports.sampling
+    # The node can want failures to be sampled `failure_factor` times as often as successes.
     factor = max(circuit.view.report["failure_factor"] || 1, 1)
 
     {sampled, gap} =
@@ -501,6 +548,7 @@ defmodule Brama.Admission.Recorder do
 
   defp sample(circuit, outcome), do: {circuit, outcome}
 
+  # Applies the node's share, up to the maximum for this client. A changed share needs a new gap.
   defp draw(%{reports: %{sampling: {old, _}}} = circuit) do
     share = min(circuit.view.report["share"] || 1, circuit.link.max_share())
     if share == old, do: circuit, else: put_in(circuit.reports.sampling, {share, gap(share)})
@@ -547,6 +595,8 @@ defmodule Brama.Admission.Recorder do
 
     cond do
       limit && !reports.hold && max(count + 1, known) >= limit ->
+        # The cluster counts only sampled failures as failures in a row. But if these failures came
+        # on average at most `burst_ms` apart, they are no coincidence. All then count as sampled.
         burst? = count + 1 == limit and Clock.now() - since <= limit * (report["burst_ms"] || 0)
         circuit = if count + 1 >= limit, do: open_own(circuit), else: circuit
         {hold(circuit), if(burst?, do: %{outcome | sampled: unsampled + 1}, else: outcome)}
@@ -568,6 +618,9 @@ defmodule Brama.Admission.Recorder do
     %{on_unreachable: setting, acquire_timeout: timeout} = Settings.get()
     # The outcome that begins the hold is stored next.
     hold = %{mark: circuit.reports.recorded + 1, until: Clock.deadline(timeout), event: nil}
+
+    # No new hold begins if the offline breaker or an operator's order decides, or if a hold exists.
+    # Nor does one if the client is set to allow all calls without the cluster.
     needless? = circuit.breaker || circuit.reports.hold || circuit.view.mode || setting == :allow
     request(if(needless?, do: circuit, else: put_in(circuit.reports.hold, hold)), :urgent)
   end
@@ -593,6 +646,7 @@ defmodule Brama.Admission.Recorder do
   """
   @spec obey_stream(State.t()) :: State.t()
   def obey_stream(circuit) do
+    # A *stream* is a connection on which a node sends each change of a circuit at once.
     asked? = circuit.view.report["next_success"] == true
     draw(update_in(circuit.reports.next_success, &(&1 or asked?)))
   end
@@ -604,6 +658,8 @@ defmodule Brama.Admission.Recorder do
   @doc "Items that began before this time are too old to open the circuit."
   @spec cutoff(State.t()) :: Outcomes.stamp()
   def cutoff(circuit) do
+    # An item is too old once it has left the window of the failure rate, and has also waited for
+    # longer than two regular reports are apart.
     age = max(circuit.view.offline[:window] || 10_000, 2 * circuit.link.report_interval())
     max(circuit.reports.outdated, {Clock.now() - age, 0})
   end
@@ -611,11 +667,14 @@ defmodule Brama.Admission.Recorder do
   @doc "Asks the session for an early report."
   @spec request(State.t(), :can_wait | :urgent) :: State.t()
   def request(%{reports: %{due: due}} = circuit, urgency) do
+    # The *session* is the part of the client that talks to the cluster, and `link` reaches it.
     urgent? = urgency == :urgent
     if due == nil or (urgent? and due != :urgent), do: circuit.link.report_due(urgent?)
     if due == :urgent, do: circuit, else: put_in(circuit.reports.due, urgency)
   end
 
+  # Asks for a regular report now, if anything waits. `period` has the calls since the last regular
+  # report, from which the cluster computes rates.
   @spec flush(State.t()) :: State.t()
   def flush(%{reports: %{outcomes: outcomes} = reports} = circuit) do
     if outcomes.items != [] || (outcomes.period && circuit.view.report["rates"]),
@@ -635,10 +694,13 @@ defmodule Brama.Admission.Recorder do
 
     share = min(circuit.view.report["share"] || 0, circuit.link.max_share())
     {seen_offline, offline} = OfflineCalls.take(reports.offline)
+    # For an adaptive circuit, each item also says how many calls run, and how long they take.
     {items, load} = Load.state(reports.load, seen_offline ++ items, share)
 
     part =
       if reports.due || items != [] || reports.answered < reports.recorded do
+        # `wanted` asks the node for the circuit's view, and registers the circuit if that is
+        # needed.
         wanted = State.wanted(circuit, :sync)
 
         part = %{
@@ -649,6 +711,7 @@ defmodule Brama.Admission.Recorder do
           due: reports.due
         }
 
+        # `declares?` says that the part has a registration which the cluster has not yet answered.
         Map.put(part, :declares?, wanted.register != nil and not circuit.registration.answered)
       end
 
@@ -670,6 +733,7 @@ defmodule Brama.Admission.Recorder do
   """
   @spec answered(State.t(), non_neg_integer(), non_neg_integer() | nil) :: State.t()
   def answered(%{reports: %{hold: hold} = reports} = circuit, mark, count) do
+    # Take the cluster's count only if this VM has had no further outcome since that report.
     count = (mark == reports.recorded && count) || circuit.status.failure_count
 
     circuit = %{
@@ -681,6 +745,7 @@ defmodule Brama.Admission.Recorder do
     if hold && mark >= hold.mark do
       if hold.event, do: Telemetry.defer(hold.event.())
       circuit = end_hold(circuit)
+      # If the answer was late, the offline breaker has taken over. The view now decides again.
       if circuit.local == :hold, do: State.follow_view(circuit), else: circuit
     else
       circuit

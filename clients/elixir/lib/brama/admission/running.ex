@@ -50,6 +50,8 @@ defmodule Brama.Admission.Running do
 
   @type t :: %__MODULE__{}
 
+  # Begins to watch an admitted call. `request` describes its caller. Only a probe has
+  # `permit.expires`, the time after which another call may probe.
   @spec track(State.t(), Permit.t(), Decide.caller()) :: State.t()
   def track(circuit, permit, request) do
     call = %{permit: permit, request: request, timer: time(permit), slow: false, passed: []}
@@ -74,6 +76,7 @@ defmodule Brama.Admission.Running do
 
   def adopt(circuit, _monitor, _request), do: circuit
 
+  # Sets the timer for the moment at which the call becomes slow. Each stall delays that moment.
   defp time(%{slow_at: nil}), do: nil
 
   defp time(permit),
@@ -110,6 +113,7 @@ defmodule Brama.Admission.Running do
           {[Telemetry.event()], State.t()}
   def release(circuit, permit, outcome, ending \\ nil)
 
+  # A call without a monitor has no timer, so only its end shows whether it was slow.
   def release(circuit, %Permit{monitor: nil} = permit, outcome, _ending) do
     slow? = Clock.passed?(Permit.slow_at(permit))
     circuit = if slow?, do: count_slow(circuit, permit), else: circuit
@@ -122,6 +126,7 @@ defmodule Brama.Admission.Running do
         {[], circuit}
 
       {%{permit: permit} = call, circuit} ->
+        # An adaptive circuit can limit its running calls. This frees the call's place.
         Load.finish(permit, outcome)
         Process.demonitor(monitor, [:flush])
         if call.timer, do: Process.cancel_timer(call.timer)
@@ -136,7 +141,10 @@ defmodule Brama.Admission.Running do
   end
 
   defp end_probe(%{status: status} = circuit, permit, outcome, ending) do
+    # This lets the next probe begin, and learns whether rejections of other calls cancel probes.
     circuit = Probes.finish(circuit, permit, ending || outcome.kind)
+    # The probe's error is a rejection by this same circuit. So a call inside the probe was not
+    # recognized as such.
     own? = outcome.rejected_by == {status.scope, status.identifier}
     if own?, do: put_in(circuit.running.nests_in, permit.epoch), else: circuit
   end
@@ -159,6 +167,8 @@ defmodule Brama.Admission.Running do
     outcome = if ignored?, do: %{outcome | kind: :ignored}, else: outcome
     epoch = if paused? and not ignored?, do: {nil, 0, :none}, else: permit.epoch
 
+    # `slot_owner` is set if this call ran inside another call, and used that call's place in the
+    # limit of an adaptive circuit. After a few failures, such inner calls need their own place.
     if permit.slot_owner && State.classify(circuit, outcome).kind == :failures,
       do: SlotOwner.count_failure(permit.slot_owner)
 
@@ -172,6 +182,9 @@ defmodule Brama.Admission.Running do
       nil ->
         circuit
 
+      # `via` is the function of `Brama` that has asked for admission. `pid` is the caller, and
+      # `starter` the process that has started it. If the starter has ended too, a crash may have
+      # come from there, so it counts as a cancellation.
       %{permit: permit, request: %{via: :call, lineage: [pid | _], starter: starter}} ->
         abandon(circuit, permit, Failure.of_exit(reason, pid, starter))
 
@@ -190,11 +203,14 @@ defmodule Brama.Admission.Running do
   """
   @spec abandon(State.t(), Permit.t(), term()) :: State.t()
   def abandon(circuit, permit, cause) do
+    # Some programs enforce a timeout by killing the caller. The option `drop_limit` says from which
+    # duration on a cancellation means that.
     limit = permit.options[:drop_limit]
     late? = limit != nil and Clock.passed?(Permit.admitted_at(permit) + limit)
     ending = if cause == :cancelled, do: if(late?, do: :dropped, else: :cancelled)
     outcome = Classifier.of_exit(if ending == :dropped, do: :timeout, else: cause)
     if permit.monitor == nil, do: Load.finish(permit, outcome)
+    # For an adaptive circuit, `Load.timed/2` adds how long the failed call has run.
     end_for_caller(circuit, permit, Load.timed(outcome, permit), ending)
   end
 
@@ -207,6 +223,8 @@ defmodule Brama.Admission.Running do
     Enum.reduce(probes, circuit, &end_for_caller(&2, &1, Classifier.of_verdict(:ignore), nil))
   end
 
+  # Ends a call in place of its caller. The handlers of telemetry are the program's code, so they
+  # run later, outside this process.
   defp end_for_caller(circuit, permit, outcome, ending) do
     {events, circuit} = release(circuit, permit, outcome, ending)
     Telemetry.defer(events)

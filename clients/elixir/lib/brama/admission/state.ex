@@ -15,16 +15,9 @@ defmodule Brama.Admission.State do
   #   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
   #     and when to report them.
   #   - missing: the cluster does not have the circuit, or no view of it has arrived yet.
-  #   - stream: a connection on which a node sends each change of a circuit at once.
-  #   - revision: a number that rises with each change in the cluster. Of two views, the one with
-  #     the higher revision is newer.
-  #   - tag: a fingerprint of a view. The client sends it with its requests, and the node sends no
-  #     view if the fingerprint is still the same.
   #   - generation: a number that the cluster raises when a circuit changes its state, and when an
   #     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in
   #     which it was admitted.
-  #   - gate: the row in ETS from which callers read a circuit's decision, without a message to the
-  #     circuit's process.
   #   - probe: a real call that tests whether the dependency is back, while the circuit is
   #     half-open.
   #   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
@@ -32,19 +25,11 @@ defmodule Brama.Admission.State do
   #     open the circuit, and ends when the cluster has answered their report.
   #   - offline breaker: an ordinary breaker in this VM. It decides while the cluster cannot, and
   #     while the cluster has suspended this client because only its calls fail.
-  #   - suspension: the cluster tells this client to reject its own calls, because they fail while
-  #     those of other clients succeed.
   #   - mode: an operator's order to reject all calls of a circuit, or to admit all.
   #   - heard mode: a mode that the client has learned from a node that is cut off from the
   #     majority. It applies only if no other node can decide.
-  #   - pause: the VM has stood still for 3 s or more. The client then distrusts its views and its
-  #     running calls.
-  #   - standalone: the client is set to work without any cluster, as in tests.
   #   - quorum: a node has a quorum while it is in touch with a majority of the nodes. Only then are
   #     its answers sure to be current.
-  #   - ramp: after a circuit has closed, the share of admitted calls rises gradually to all.
-  #   - shedding: an adaptive circuit rejects a part of the calls, because its dependency is
-  #     overloaded or down.
 
   alias Brama.{Log, Outcome, Policy, Status}
   alias Brama.Admission.{Backup, Decide, Events, Gate, HeardMode, Load, OfflineBreaker}
@@ -55,6 +40,8 @@ defmodule Brama.Admission.State do
   # A map of more than 32 keys is much slower, and this struct has reached that number.
   defstruct [
     :name,
+    # The *gate* is the row in ETS from which callers read the circuit's decision, without a message
+    # to this process.
     :gate,
     :status,
     # The policy that the program has declared, and the default options of its calls.
@@ -63,17 +50,24 @@ defmodule Brama.Admission.State do
     # The module through which the circuit reaches the network: a `Brama.Admission.Link`.
     :link,
     :cluster_id,
-    # The tag of the view, if a stream has sent it.
+    # A *stream* is a connection on which a node sends each change of a circuit at once. A *tag* is
+    # a fingerprint of a view. The client sends it with its requests, and the node sends no view if
+    # the fingerprint is still the same. This is the tag of the view, if a stream has sent it.
     :stream_tag,
     # The offline breaker, or `nil` while the view decides.
     :breaker,
     # Why the offline breaker decides, or `nil` while the view does:
-    #   - `:standalone`, `:offline` or `:suspended`: that is the state of the client.
+    #   - `:standalone`: the client is set to work without any cluster, as in tests.
+    #   - `:offline`: the client has lost the cluster.
+    #   - `:suspended`: the cluster has told this client to reject its own calls, because they fail
+    #     while those of other clients succeed.
     #   - `:missing`: the circuit has no view, and calls have stopped waiting for one.
     #   - `:hold`: the cluster has not answered a hold in time.
     #   - `:unanswered`: the requests for permits get no answer.
     :local,
-    # The revision of the last suspension.
+    # The *revision* of the last suspension, so that none is obeyed twice. A revision is a number
+    # that rises with each change in the cluster. Of two views, the one with the higher revision is
+    # newer.
     :suspension,
     # A registration creates the circuit in the cluster. Calls wait for its answer until the first
     # time. If the cluster has refused it, the next attempt waits until the second time.
@@ -81,7 +75,8 @@ defmodule Brama.Admission.State do
     :refused_until,
     # The `Brama.Error` of an invalid registration.
     :refusal,
-    # The last pause of the VM, and until when calls wait for a view from after it.
+    # A *pause* is a time of 3 s or more in which the VM stood still, so that its view can be out of
+    # date. These are the last pause, and until when calls wait for a view from after it.
     :pause,
     :stale_until,
     # A command such as `Brama.open_circuit!/2` waits until subscribers have got its event. This is
@@ -128,6 +123,8 @@ defmodule Brama.Admission.State do
   # The codes INVALID_ARGUMENT and FAILED_PRECONDITION of gRPC.
   @invalid [3, 9]
 
+  # A `Backup` has what the program has declared about the circuit. A copy of it outlasts a crash of
+  # the circuit's process, so that the next process begins from it.
   @spec new(Backup.t(), module()) :: t()
   def new(backup, link) do
     circuit = %__MODULE__{name: backup.name, link: link, gate: Gate.new(), active_at: Clock.now()}
@@ -149,6 +146,8 @@ defmodule Brama.Admission.State do
         |> await_mode()
   end
 
+  # A circuit can begin offline while a node without a quorum is in reach. Its first calls then wait
+  # until that node has told whether a mode applies.
   defp await_mode(circuit) do
     wait = if circuit.offline and circuit.link.hears_modes?(), do: Settings.get().acquire_timeout
     put_in(circuit.admission.heard.awaited_until, Clock.deadline(wait))
@@ -187,6 +186,8 @@ defmodule Brama.Admission.State do
     circuit =
       unanswered(%{circuit | follows: true, policy: Map.merge(circuit.policy, backup.policy)})
 
+    # A standalone client applies the policy itself. Any other client asks for a report at once,
+    # because each report carries the registration.
     if Settings.get().standalone,
       do: configure(circuit, %{}),
       else: Recorder.request(circuit, :urgent)
@@ -194,8 +195,11 @@ defmodule Brama.Admission.State do
 
   def follow(circuit, _backup), do: circuit
 
+  # Marks the registration as one that the cluster has still to answer. This has nothing to do with
+  # `local: :unanswered`, which is about permits.
   defp unanswered(circuit), do: put_in(circuit.registration.answered, false)
 
+  # Begins a registration, unless one runs. It travels with a report, so this asks for one at once.
   @spec register(t()) :: t()
   def register(%{registering_until: nil} = circuit) do
     until = Clock.deadline(Settings.get().acquire_timeout)
@@ -208,6 +212,7 @@ defmodule Brama.Admission.State do
   @spec wanted(t(), :sync | :watch) :: map()
   def wanted(circuit, :watch) do
     tag = if not (circuit.offline or needs_view?(circuit)), do: circuit.stream_tag
+    # By `seen`, the node tells whether the circuit was removed on purpose since this VM saw it.
     %{name: Name.to_wire(circuit.name), seen: circuit.seen, tag: tag}
   end
 
@@ -259,8 +264,9 @@ defmodule Brama.Admission.State do
       circuit.reports.hold -> :hold
       # 9. Admit, if nodes without a quorum have said that the mode of the view has ended.
       view.mode != nil and circuit.admission.heard.obeyed -> :all
-      # 7. An adaptive circuit rejects a part of the calls (shedding and limit), or 8. the calls
-      # return gradually after a closing (ramp).
+      # 7. *Shedding*: an adaptive circuit rejects a part of the calls, because its dependency is
+      # overloaded or down. A limit on its running calls is a form of that. Or 8. a *ramp*: after a
+      # closing, the share of admitted calls rises gradually to all.
       view.admit == :all and (view.limit != nil or View.admitted_share(view) < 1) -> :share
       # 2. View (`:missing`), 5. Open, 6. Half-open, or 9. Admit.
       true -> view.admit
@@ -321,6 +327,8 @@ defmodule Brama.Admission.State do
   def admits_alone?(circuit), do: decision(follow_view(%{circuit | offline: true})) == :all
 
   @spec retry_at(t()) :: Clock.deadline()
+  # When rejected calls should try again. The heard mode, the offline breaker or the view says so,
+  # whichever decides now.
   def retry_at(%{admission: %{heard: %{obeyed: true, mode: %{retry_at: at}}}}), do: at
 
   def retry_at(circuit) do
@@ -330,6 +338,8 @@ defmodule Brama.Admission.State do
   end
 
   @spec status(t()) :: Status.t()
+  # The text of a failure is made later, outside this process. Until then `unprepared` has the last
+  # failure, and the status takes its term from there.
   def status(%{reports: %{unprepared: %{term: term}}} = circuit),
     do: %{status_with_text(circuit) | reason: term}
 
@@ -345,6 +355,7 @@ defmodule Brama.Admission.State do
     text = (heard_mode(circuit) || circuit.status).reason
 
     cond do
+      # An atom is small, so it can always stay. `reason_text` is the reason as text.
       is_atom(own.reason) and admit != :none ->
         own
 
@@ -352,6 +363,7 @@ defmodule Brama.Admission.State do
         Map.put(own, :reason_text, to_string(own.reason))
 
       admit == :none ->
+        # The third element of an entry of `reasons` is what rejected callers may see.
         Map.merge(own, %{reason: elem(recall(circuit, text), 2), reason_text: text || ""})
 
       true ->
@@ -400,6 +412,9 @@ defmodule Brama.Admission.State do
   def prepared(%{reports: %{unprepared: %{id: id}}} = circuit, %{id: id} = reason, text),
     do: put_reason(circuit, reason.term, text, reason.hidden)
 
+  # The text is that of an earlier failure, so the status stays as it is. While all calls are
+  # rejected, the text is dropped, so that it cannot push the reason of those rejections out of
+  # `reasons`.
   def prepared(%{gate: %{admit: :none}} = circuit, _reason, _text), do: circuit
   def prepared(circuit, reason, text), do: remember(circuit, {text, reason.term}, reason.hidden)
 
@@ -419,6 +434,7 @@ defmodule Brama.Admission.State do
   @spec classify(t(), Outcome.t()) :: Outcome.t()
   def classify(circuit, outcome), do: Classifier.apply_rules(outcome, classes(circuit))
 
+  # Without a view, the rules for classes come from the policy that the program has declared.
   defp classes(%{view: %{admit: :missing}, policy: %{policy: _} = policy} = circuit),
     do: Map.merge(circuit.view.classes, Policy.classes(policy))
 
@@ -449,6 +465,7 @@ defmodule Brama.Admission.State do
   def advance(circuit) do
     circuit = expire(circuit)
     heard = HeardMode.advance(circuit.admission.heard)
+    # No node with a quorum decides about this circuit, so a heard mode does.
     alone? = circuit.offline or circuit.local == :missing
     put_in(circuit.admission.heard, if(alone?, do: HeardMode.obey(heard), else: heard))
   end
@@ -459,15 +476,21 @@ defmodule Brama.Admission.State do
 
   defp expire(%{breaker: nil} = circuit) do
     cond do
+      # No fresh view has come after a pause of the VM. Calls stop waiting for one.
       over?(circuit, circuit.stale_until) ->
         expire(end_wait(%{circuit | stale_until: nil}))
 
+      # The cluster has not answered the registration in time.
       over?(circuit, circuit.registering_until) ->
         decide_locally(circuit, :missing)
 
+      # The cluster has not answered the hold in time. `own_period/1` says how long the breaker
+      # stays open: about as long as a breaker of this VM alone would.
       over?(circuit, circuit.reports.hold[:until]) ->
         open_locally(circuit, :hold, Recorder.own_period(circuit))
 
+      # The requests for permits get no answer. With an open period of 0, the breaker becomes
+      # half-open at once, and admits a probe without a permit.
       Clock.passed?(circuit.admission.unanswered_at) ->
         expire(open_locally(circuit, :unanswered, 0))
 
@@ -477,6 +500,7 @@ defmodule Brama.Admission.State do
   end
 
   defp expire(circuit) do
+    # Mark a mode whose time has passed, so that `deadlines/1` sets no further timer for it.
     circuit =
       if circuit.view.mode && not mode?(circuit),
         do: put_in(circuit.view.mode[:ended], true),
@@ -497,12 +521,15 @@ defmodule Brama.Admission.State do
 
       pause ->
         until = if !circuit.breaker, do: Clock.deadline(Settings.get().acquire_timeout)
+        # `runs` has the failures in a row. Those from before the pause say nothing about the
+        # present.
         circuit = put_in(circuit.reports.runs, %{})
         %{circuit | pause: pause, stale_until: until, stream_tag: nil}
     end
   end
 
   @spec deadlines(t()) :: [Clock.deadline()]
+  # The times at which the decision can change without a message, so that the process must wake.
   def deadlines(%{breaker: nil} = circuit),
     do: [
       circuit.stale_until,
@@ -523,6 +550,8 @@ defmodule Brama.Admission.State do
   def set_offline(%{local: :offline, view: %{admit: :missing}} = circuit, false),
     do: %{circuit | offline: false, local: :missing}
 
+  # The cluster is back, so the view decides again. `Recorder.online/1` reports a recovery of the
+  # dependency that this VM has seen meanwhile.
   def set_offline(%{local: local, offline: true} = circuit, false)
       when local in [:offline, :hold],
       do: %{circuit | offline: false} |> Recorder.end_hold() |> follow_view() |> Recorder.online()
@@ -533,6 +562,8 @@ defmodule Brama.Admission.State do
   def set_cluster(%{cluster_id: old} = circuit, id) when old in [nil, id],
     do: %{circuit | cluster_id: id}
 
+  # The cluster was replaced, as by a restore from a backup. Its revisions begin anew, and it may
+  # not have the circuit. `Recorder.outdate/1` keeps the outcomes so far from changing its state.
   def set_cluster(circuit, id) do
     circuit = %{circuit | cluster_id: id, seen: 0, unregistered: false, suspension: nil}
 
@@ -557,13 +588,17 @@ defmodule Brama.Admission.State do
     {old, new} = {circuit.view, View.parse(wire)}
     current? = new.revision >= old.revision or wire["error"] != nil
     streamed? = source == :watch and new.admit != :missing
+    # `returns?` says that the circuit existed, went missing, and may be back with this view.
     returns? = source != :sync and old.admit == :missing and circuit.seen > 0
     circuit = if current?, do: circuit |> replace_view(new, wire) |> reconcile(), else: circuit
     circuit = if returns?, do: follow_again(circuit), else: circuit
+    # `report` has the node's instructions on which outcomes to report. While a stream sends them,
+    # those from other answers are ignored.
     report = if streamed? or (current? and not circuit.watched), do: new.report, else: old.report
     tag = if source != :sync and current?, do: new.tag
     circuit = if source == :sync, do: circuit, else: %{circuit | stale_until: nil}
     circuit = %{circuit | view: %{circuit.view | report: report}, stream_tag: tag}
+    # An adaptive circuit counts its running calls in `load`, and the view can limit their number.
     circuit = update_in(circuit.reports.load, &Load.follow(&1, circuit.view))
     if streamed?, do: Recorder.obey_stream(%{circuit | watched: true}), else: circuit
   end
@@ -593,6 +628,7 @@ defmodule Brama.Admission.State do
     circuit = unanswered(%{circuit | view: view, watched: false})
 
     cond do
+      # The cluster has refused the registration, so this VM decides alone until the next attempt.
       error = wire["error"] ->
         message = "#{Name.describe(circuit.name)} is not shared: #{error["message"]}"
         if message != (circuit.refusal && circuit.refusal.message), do: Log.warning(message)
@@ -621,6 +657,8 @@ defmodule Brama.Admission.State do
     status = %{status | reason: view.reason || status.reason}
     # Keep this VM's count of failures, because the view can be older than the last outcomes.
     own = if not changed?, do: Map.take(circuit.status, [:failure_count]), else: %{}
+    # Keep the policy that the cluster had at first sight. An old node does not say where that
+    # differs from the declared one, so the client compares them itself.
     found = if circuit.seen == 0, do: Policy.from_wire(wire["status"]["policy"])
     circuit = update_in(circuit.registration.found, &(found || &1))
     if not Settings.get().stream, do: announce_change(circuit, status)
@@ -636,11 +674,16 @@ defmodule Brama.Admission.State do
         refusal: nil
     }
 
+    # The state has changed, or a mode applies. Forget the recent failures and the hold, stop
+    # counting the time without answers about permits, and let this view replace the offline
+    # breaker.
     circuit =
       if changed?,
         do: circuit |> Recorder.restart() |> Permits.end_unanswered() |> follow_view(),
         else: circuit
 
+    # In a large fleet, each client waits for a random time, so that not all ask for a permit at
+    # once.
     circuit = if changed? and view.admit == :ask, do: Permits.delay(circuit), else: circuit
     suspend(circuit, wire["suspension"])
   end
@@ -657,6 +700,7 @@ defmodule Brama.Admission.State do
         )
   end
 
+  # The cluster no longer has the circuit, so it begins again as a closed one.
   defp forget_state(circuit) do
     circuit = %{
       circuit
@@ -667,6 +711,9 @@ defmodule Brama.Admission.State do
     circuit |> Recorder.end_hold() |> Permits.end_unanswered() |> follow_view()
   end
 
+  # Opens the offline breaker if the suspension is new and names this client. A *session* is an id
+  # under which a client sends its reports. `Recorder.open_own/1` notes that a breaker of this VM
+  # alone would be open too, which decides the pause after a failed probe.
   defp suspend(circuit, suspension) do
     if suspension && suspension["revision"] != circuit.suspension &&
          Enum.any?(circuit.link.sessions(), &(&1 in suspension["sessions"])) do
@@ -694,6 +741,8 @@ defmodule Brama.Admission.State do
       view.admit == :none and !view.mode ->
         open_locally(circuit, :offline, Clock.left(view.retry_at) || :never)
 
+      # `mode[:state]` is the state that the circuit would have without its mode. An open period of
+      # 0 lets the breaker probe at once.
       view.admit == :ask or view.mode[:state] == :half_open ->
         open_locally(circuit, :offline, 0)
 
@@ -724,6 +773,9 @@ defmodule Brama.Admission.State do
     %{OfflineBreaker.new(offline_rules(circuit), failures) | runs: runs}
   end
 
+  # The rules of the offline breaker. Without a view, they come from the declared policy.
+  # `Policy.offline/2` adds what a simple breaker can use of the options that need a cluster, such
+  # as a failure rate.
   defp offline_rules(%{view: %{admit: :missing} = view, policy: policy} = circuit) do
     rules = view.offline |> Map.merge(policy) |> with_classes(circuit)
     if Settings.get().standalone, do: rules, else: Policy.offline(rules, policy)
@@ -732,12 +784,17 @@ defmodule Brama.Admission.State do
   defp offline_rules(%{view: view, status: status} = circuit),
     do: view.offline |> Map.put(:probe_timeout, status.probe_timeout) |> with_classes(circuit)
 
+  # Adds how many failures in a row of each class open the breaker. That is the same number that
+  # begins a hold. `Policy.effective/1` fills in the defaults.
   defp with_classes(rules, circuit) do
     view = %{circuit.view | classes: classes(circuit)}
     limits = Map.new(view.classes, fn {class, _} -> {class, View.hold_after(view, class)} end)
     Policy.effective(Map.put(rules, :classes, limits))
   end
 
+  # Opens the offline breaker for `expiry` ms, or for the policy's open period if that is `nil`.
+  # `inherited` says that the breaker's own count of failures has not opened it. It can then probe
+  # again sooner after a failed probe.
   defp open_locally(circuit, why, expiry) do
     circuit = decide_locally(circuit, why)
     put_breaker(circuit, OfflineBreaker.open(%{circuit.breaker | inherited: true}, expiry))
@@ -774,14 +831,18 @@ defmodule Brama.Admission.State do
     case {circuit.local, breaker.state} do
       {:standalone, state} ->
         event = event || Events.transition(state)
+        # Update the gate first, so that a subscriber's next call meets the new state.
         circuit = Recorder.publish(circuit)
         status = Status.after_transition(status(circuit), previous.state)
         Events.announce(event, status, previous.state)
         circuit
 
+      # A successful probe ends the suspension.
       {:suspended, :closed} ->
         circuit |> Recorder.end_hold() |> follow_view()
 
+      # The dependency has recovered, so the failures that still wait for a report must not open the
+      # circuit.
       {_, :closed} ->
         Recorder.outdate(circuit)
 
