@@ -18,9 +18,7 @@ Terms:
 - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
   cluster's permission for one probe.
 - A *sibling* is a call that begins together with a probe of its circuit. Its rejection can make the
-  program cancel the probe, so a sibling may have to wait for the probe instead. A sibling that has
-  waited for 30 s, or for a quarter of its time, is *overdue*. Up to eight overdue siblings of a
-  probe are admitted without a permit.
+  program cancel the probe, so a sibling may have to wait for the probe instead.
 - A *hold* begins when this client alone has had enough failures in a row to open the circuit. New
   calls then wait until the cluster has answered the report of these failures.
 - The *offline breaker* is an ordinary circuit breaker in this process. It decides about calls while
@@ -30,20 +28,8 @@ Terms:
   *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
   without a quorum, and can be out of date. The client obeys it only if it finds no node with a
   quorum.
-- A *ramp* is a time after the circuit has closed, in which it admits a rising fraction of the
-  calls.
 - *Shedding* is how an adaptive circuit rejects calls without opening. It admits only a fraction of
   the calls, or sets a *limit* on how many run at a time.
-- A *slot* is the place of one running call, while an adaptive circuit limits how many run at a
-  time. An *inner* call begins inside another call of the same circuit, the *outer* call. It uses
-  the slot of the outer call.
-- The *totals* are the circuit's statistics. An outcome that is reported with generation 0 counts
-  only there, and changes no state.
-- A circuit is *missing* while the cluster does not have it. A client *registers* the circuit to
-  create it there.
-- A *generation* is a number that the cluster raises with each change of the circuit's state. A call
-  keeps the generation in which it was admitted. Only calls of the current generation can change the
-  state.
 
 `decide` takes the client's lock. The other functions must be called with that lock held. See
 "Decide" and "Waits" in docs/internals/protocol.md.
@@ -77,7 +63,11 @@ def decide(gate: Gate, caller: Caller, call: Running) -> Ticket | float:
     # guarded function has made that check already, because only it knows the outer calls.
     shared, state = gate.shared, gate.state
     with shared.lock:
+        # If the process has just stood still for seconds, `wake_time` first lets the client handle
+        # that, so that no call is decided by what the client knew before.
         now = shared.wake_time()
+        # A running call can have become slow or timed out. Count it first, because that can change
+        # this decision.
         if now >= gate.timers.next_at:
             gate.check(now)
         # 2. Without a current view, the call waits for one. If none comes, a heard mode applies.
@@ -98,26 +88,32 @@ def decide(gate: Gate, caller: Caller, call: Running) -> Ticket | float:
         # 5. The circuit is open: the view admits no call.
         if view.admit == "none":
             cause = "forced" if view.mode_until else ""
+            # The open period can be over before the half-open view arrives. The view then has no
+            # time to retry, and `_advise` chooses one.
             wait = view.retry_at - now if now < view.retry_at else _advise(gate, now)
             raise _reject(gate, view.state, view.reason, wait, now, cause)
         # 6. The circuit is half-open: the client must ask the cluster for a permit.
         if view.admit == "ask":
             return _decide_probe(gate, call, caller, now)
-        # 7. Shedding and its limit can reject the call. An inner call passes, because it uses the
-        # slot of its outer call.
+        # 7. Shedding and its limit can reject the call. Each running call takes one place under the
+        # limit, a slot. `SHARED_SLOT` marks a call that begins inside another call of this circuit.
+        # It uses the slot of that outer call, and so passes.
         if call.cohort is SHARED_SLOT and view.shed_share is not None:
             return state.ticket
         if view.limit is not None:
+            # `load` counts the running calls. An admitted call keeps the counter in which it takes
+            # its slot, its `cohort`, so that its end can free the slot.
             if not gate.load.admits(now):
                 raise _shed(gate, now)
             call.cohort = gate.load.begin()  # Under the lock, so no other thread takes the slot.
         elif view.shed_share is not None:
             if view.shed_share < 1 and shared.random() >= view.shed_share:
                 raise _shed(gate, now)
-        # 8. A ramp rejects calls at random. It does not apply during shedding.
+        # 8. A ramp is a time after the circuit has closed, in which it admits a rising fraction of
+        # the calls. It rejects the others at random, and does not apply during shedding.
         elif (share := view.admitted_share(now)) < 1 and shared.random() >= share:
             raise _reject(gate, view.state, "the circuit has just closed", _RETRY_SOON, now, "ramp")
-        # 9. Admit.
+        # 9. Admit. All ordinary calls share one ticket, until the circuit's state changes.
         return state.ticket
 
 
@@ -128,16 +124,21 @@ def awaits_view(gate: Gate, caller: Caller, now: float) -> float:
     heard mode takes effect.
     """
     shared, state, registration = gate.shared, gate.state, gate.registration
+    # From `offline_at` on, the client has had no working cluster for too long to wait for one.
     if now >= state.offline_at:
         return -inf
+    # A circuit is missing while the cluster does not have it. Registering creates it there.
     if state.view.missing:
         registration.register(now)
+    # `asked_at` is set only while a request for a view is on its way.
     if (asked_at := registration.asked_at) is None:
         return -inf
     has_mode = state.heard and now < state.heard.mode_until
     # Waiting is useless if no node can be reached. It is also useless if a heard mode is known and
     # all nodes have been asked for a view.
     if not (shared.nodes.down or (has_mode and registration.tried.issuperset(shared.nodes.all()))):
+        # `on_wait` makes the background threads try other nodes too. The call must tell them again
+        # at `search_at`, so it sleeps no longer than that.
         search_at = shared.on_wait(min(caller.until - caller.began, caller.view_seconds), now)
         if now < (until := min(caller.until, asked_at + caller.view_seconds)):
             return min(until, search_at)
@@ -148,11 +149,15 @@ def awaits_view(gate: Gate, caller: Caller, now: float) -> float:
 def _decide_probe(gate: Gate, call: Running, caller: Caller, now: float) -> Ticket | float:
     """Decides about a call of a half-open circuit, which needs a permit of the cluster."""
     shared, state, until = gate.shared, gate.state, caller.permit_until
+    # `pause` is how long the client must still wait before it may ask for a permit again.
     probes, pause = state.probes, gate.permits.ask_at - now
+    # A grant is the ticket with which the cluster has answered an earlier request for a permit.
     if grant := gate.permits.take():
         return probes.begin(grant, call, caller, now)
     if probes.siblings_wait:  # After its wait for a probe, a call has new time for a permit.
         until = max(until, min(caller.probe_until, probes.answered_at + until - caller.began))
+    # Ask for a permit in the background. A call without time to wait asks too, unless other calls
+    # are waiting already. The next call can then use the permit.
     if pause <= 0 and not shared.nodes.down and (now < until or not gate.waiters):
         shared.work_queue.acquire(gate.key)
         if now < until:
@@ -170,7 +175,9 @@ def _decide_offline(
     decides.
     """
     shared, state = gate.shared, gate.state
-    # If only the requests for permits get no answer, the circuit keeps sending them.
+    # From `unanswered_at` on, the breaker decides because requests for permits get no answer. While
+    # the client still reaches the cluster, it keeps asking. An answer hands the decision back to
+    # the cluster.
     if max(state.unanswered_at, gate.permits.ask_at) <= now < state.offline_at:
         shared.work_queue.acquire(gate.key)  # The call does not wait for the answer.
     if (choice := state.offline_choice()) == "reject":
@@ -183,6 +190,8 @@ def _decide_offline(
         return _without_probe_slot(
             gate, breaker.probes, call, caller, caller.probe_until, breaker.reason, 0, now
         )
+    # This call becomes the breaker's probe, which has no permit. The 0 in its ticket means that the
+    # cluster counts it only in the statistics. If it hangs, another call may probe at `retry_at`.
     ticket = Ticket(0, "", probe=True)
     breaker.probe, breaker.retry_at = ticket, now + _OFFLINE_PROBE_SECONDS
     return breaker.probes.begin(ticket, call, caller, now)
@@ -203,17 +212,24 @@ def _without_probe_slot(
     A sibling waits until the time `until` at most, and can be admitted when it is overdue. Other
     calls are rejected with `reason`, and are told to try again after at least `wait` seconds.
 
-    The tickets `UNCOUNTED` and `OVERDUE` admit a call whose outcome counts only in the totals.
+    The tickets `UNCOUNTED` and `OVERDUE` admit a call whose outcome counts only in the statistics.
     """
+    # An earlier probe has failed because its own code called this circuit and was rejected. The
+    # client cannot recognize such calls in this program, so all calls pass while a probe runs.
     if probes.admits_all():
         return UNCOUNTED
+    # `delays` says that this call is a sibling, in a program that has cancelled probes before. The
+    # call is overdue after 30 s, or after a quarter of its time. `passes_overdue` admits up to
+    # eight overdue siblings of a probe. Further ones keep waiting.
     if now < until and probes.delays(caller):
         call.waited_for_probe = True
         if now < caller.overdue_at:
             return min(until, caller.overdue_at)
         return OVERDUE if probes.passes_overdue(caller) else until
+    # A sibling whose wait would block an event loop is overdue at once.
     if caller.cannot_wait and probes.passes_overdue(caller):
         return OVERDUE
+    # If a probe is cancelled soon after this rejection, later siblings wait for their probe.
     probes.on_rejection(call, now)
     raise _reject(gate, gate.state.name_at(now), reason, max(wait, _advise(gate, now)), now)
 
@@ -242,10 +258,11 @@ def _reject(gate: Gate, state: str, reason: str | None, wait: float, now: float,
     standalone client, which is one that was set up without a cluster.
     """
     gate.recorder.count_rejection(now)
+    # A consumer of a queue asks `readiness` when to try its next call. A rejection can delay that.
     gate.readiness.on_rejection(wait, gate.watched, now)
     if cause not in ("forced", "ramp", "shedding"):
-        # `own_breaker` simulates a breaker that sees only this client's calls. It counts this call
-        # as one that would have failed.
+        # `own_breaker` simulates a breaker that sees only this client's calls, and says how soon
+        # the offline breaker probes again. It counts this call as one that would have failed.
         gate.state.own_breaker.add(1, False, gate.state.view.offline, now)
     if gate.state.breaker and not gate.shared.standalone:
         cause = "suspended" if gate.state.suspended else "offline"
@@ -254,6 +271,8 @@ def _reject(gate: Gate, state: str, reason: str | None, wait: float, now: float,
     if cause == "shedding":
         rejected._shedding = gate.state.view.shed_reason
     elif cause == "ramp":
+        # No view announces the end of a ramp. So set a timer, for the log to say when rejections
+        # end.
         gate.shared.work_queue.check(gate.key, gate.state.view.ramp_until)
     gate.shared.rejection_log.note(gate.rejections, explain(rejected), now)
     return rejected

@@ -27,10 +27,6 @@ Terms:
   call's outcome.
 - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
   cluster's permission for one probe.
-- A *sibling* is a call that begins together with a probe of its circuit. Its rejection can make the
-  program cancel the probe, so a sibling may have to wait for the probe instead. A sibling that has
-  waited for 30 s, or for a quarter of its time, is *overdue*. Up to eight overdue siblings of a
-  probe are admitted without a permit.
 - A *hold* begins when this client alone has had enough failures in a row to open the circuit. New
   calls then wait until the cluster has answered the report of these failures.
 - The *offline breaker* is an ordinary circuit breaker in this process. It decides about calls while
@@ -43,21 +39,8 @@ Terms:
 - A call is *sampled* if the client has chosen it at random for a report at once. A large fleet
   cannot report every call at once, so the cluster counts its consecutive failures only among the
   sampled calls.
-- `Sync` is the request with which a client reports outcomes, registers circuits, asks for permits
-  and reads views.
-- A *grant* is the cluster's yes to a request for a permit. It is the ticket for one call.
-- A *ramp* is a time after the circuit has closed, in which it admits a rising fraction of the
-  calls.
-- A *stall* is a time in which the process did not run, as in a long garbage collection.
-- A circuit is *missing* while the cluster does not have it. A client *registers* the circuit to
-  create it there.
 - A client is *offline* when it has had no working cluster for some time, by default 3 s. A single
   circuit is also offline when its requests for permits have had no answer for that time.
-- A *tag* identifies the content of a view. The client sends the tag that it has, and the node
-  leaves out the view if it has not changed. An empty tag always gets the view.
-- A *stream* is a lasting connection on which a node sends each changed view at once.
-- A *revision* is a position in the cluster's log of events. Of two views, the one with the higher
-  revision is newer.
 
 `is_probing`, `end`, `fail_quietly` and `succeed` take the client's lock. `delays_siblings` needs no
 lock. The other methods must be called with the lock held.
@@ -92,13 +75,18 @@ class Gate:
     def __init__(self, shared: Shared, name: Json, declared: Json) -> None:
         """`name` names the circuit. `declared` is the program's registration, with the policy."""
         self.shared, self.name, self.key = shared, name, key_of(name)
+        # Creates the circuit in the cluster. That is called registering it.
         self.registration = Registration(shared, name, declared)
         # Until the first view comes, the circuit has only the rules of its declared policy.
         own = offline_view(self.registration.policy, {}, shared.standalone)
         self.state = State(shared, name, View(own, shared.now()))
+        # Counts the outcomes of calls, and says when to report them.
         self.recorder = Recorder(shared, self.key, self.state, self.registration)
+        # Counts the running calls of an adaptive circuit, and limits them in an overload.
         self.load = self.recorder.load
+        # Keeps a permit until a call takes it.
         self.permits = Permits(shared, self.key, self.recorder)
+        # Watches the `timed` calls: those that can become slow or time out while they run.
         self.timers = Timers(shared, self.key, self.recorder)
         # Whether the view stays current without calls, because a background thread fetches it. A
         # standalone client has no cluster and needs no view, so this is always true for it.
@@ -119,6 +107,9 @@ class Gate:
 
     def delays_siblings(self) -> bool:
         """Whether the siblings of a running probe, or of the next one, must wait for it."""
+        # A sibling is a call that begins together with a probe. It waits if its rejection would
+        # make the program cancel the probe. The offline breaker tracks its own probes, and `state`
+        # tracks those with a permit.
         return (self.state.breaker or self.state).probes.delays_siblings()
 
     def is_probing(self) -> bool:
@@ -132,6 +123,9 @@ class Gate:
         shared = self.shared
         draw = shared.random()
         with shared.lock:
+            # A success is not quiet if the call has become slow or timed out. Nor is it quiet if
+            # the call began before `resumed_at`, when the process last woke from standing still for
+            # 3 s or more.
             timed = call.timed
             if (
                 not (timed and call.has_passed_a_limit(shared.now()))
@@ -152,10 +146,16 @@ class Gate:
         that decides whether the call is sampled.
         """
         shared, stalls = self.shared, self.shared.stalls
+        # A call that began before a fork is reported by the parent.
         if shared.pid != os.getpid():
             return False
         with shared.lock:
             streak, now = self.recorder.streak, shared.now()
+            # A stall is a time in which the process did not run, as in a long garbage collection. A
+            # long stall can lie within the call (`resumed_at`), or can just have ended
+            # (`trusted_until`). Any stall can have caused a timeout. All these failures need the
+            # general path. So does one whose class, the name under which it is counted, changes
+            # because the policy has a rule for one of the error's `types`.
             return (
                 streak is not None
                 and ticket is streak.ticket
@@ -176,6 +176,8 @@ class Gate:
         """
         if self.shared.pid != os.getpid():
             return  # The call began before a fork, and the parent reports it.
+        # `slot_owner` is a call of this circuit inside which this one runs. It must learn of the
+        # failure, which only the general path tells it.
         if failure and not (call.timed or call.counted or call.slot_owner):
             # A timeout is ignored if the call has lost much time by waiting for admission, or by a
             # stall of its event loop. Only the general path checks that.
@@ -185,7 +187,9 @@ class Gate:
                 return
         with self.shared.lock:
             now = self.shared.wake_time()
+            # First move the quietly counted calls into the next report, so that the order is kept.
             self.recorder.settle(now)
+            # `fail_at` is when a call counts as timed out, even if it still runs.
             if failure:
                 call.fail_at = inf  # The call's own error says more than a timeout would.
             if not call.counted:
@@ -194,6 +198,8 @@ class Gate:
                 self.recorder.count_end(call, kind, failure, draw, now)
             self.timers.remove(call)
             self.refresh(now)
+            # The call was a probe, or a half-open circuit has rejected it. Other calls can be
+            # waiting for the end of that probe.
             if call.probes:
                 call.probes.on_end(call, now)
                 self.changed()
@@ -218,15 +224,23 @@ class Gate:
         """Turns the fast path and quiet counting on if all calls are admitted, and else off."""
         shared, state = self.shared, self.state
         breaker, view = state.offline_breaker(now), state.view
+        # The circuit is `steady` if it admits every call, and no check of `decide` can change that.
         if breaker:
+            # With the offline breaker, that needs a closed breaker and a client that is offline. A
+            # client is `alone` if the program has closed it, or if it is `standalone`, which means
+            # set up without a cluster.
             decides = shared.standalone or (not shared.alone and shared.settings.on_unreachable != "reject")
             steady = decides and now >= state.offline_at and breaker.state == "closed"
         else:
+            # With the cluster, that needs a working node, no request for a view on its way, and no
+            # hold. The view must be a real one: `only_mode` marks a copy that was made for a heard
+            # mode.
             settled = state.offline_at == inf and self.registration.asked_at is None and not state.hold
             admits_all = view.admit == "all" and view.limit is None and view.admitted_share(now) >= 1
             steady = settled and admits_all and not view.only_mode
         self.fast = state.ticket if steady and self.watched else None
         self.recorder.allow_quiet(steady)
+        # `cause` is set while the log takes the circuit to be rejecting calls.
         if self.rejections.cause:
             self._note_end_of_rejections(breaker, now)
 
@@ -237,6 +251,9 @@ class Gate:
             choice = self.state.offline_choice()
             admits_all = choice == "allow" or (choice == "local" and breaker.state == "closed")
         else:
+            # `limit` and `shed_share` are the ways in which an adaptive circuit rejects a part of
+            # the calls. A ramp is a time after the circuit has closed, in which it admits a rising
+            # fraction of the calls.
             is_limited = view.limit is not None or view.shed_share is not None or now < view.ramp_until
             admits_all = view.admit == "all" and not (is_limited or self.state.hold)
             if now < view.ramp_until:  # No view announces the end of a ramp.
@@ -254,12 +271,13 @@ class Gate:
     # News from the background threads
 
     def wanted(self) -> Json:
-        """Returns what a Sync says about this circuit: its name, tag and registration."""
+        """Returns this circuit's entry for a Sync, the request that reports and reads views."""
         wanted = self.registration.wanted(self.state.view)
-        # Two things wait for the next view, even an unchanged one: a heard mode, which that view
+        # The tag identifies the known view, so that a node can leave out an unchanged one. An empty
+        # tag always gets the view. Two things need that: a heard mode, which the next view
         # replaces, and the report of the calls that ran while the client was offline.
         if self.state.heard or self.recorder.offline_calls.has_news():
-            wanted["tag"] = ""  # Both wait for a view, also for one that has not changed.
+            wanted["tag"] = ""
         return wanted
 
     def on_reported(self, permit: str = "") -> None:
@@ -269,9 +287,11 @@ class Gate:
         """
         if permit:
             self.state.probes.on_answer(permit, now := self.shared.now())
+            # Calls that have waited for that probe can now need a permit of their own.
             if self.state.probes.siblings_wait:
                 self.permits.ask_at = now  # That probe has ended, so a permit may be free.
             self.changed()
+        # `sent` says that the failures of the hold were in the report that is answered now.
         if self.state.hold and self.state.hold.sent:
             self.state.end_hold()
             self.changed()
@@ -282,32 +302,43 @@ class Gate:
         self.changed()
 
     def on_view(self, message: Json, streamed: bool) -> None:
-        """Applies a view, unless a newer one is known. `streamed`: it came on a stream."""
+        """Applies a view, unless a newer one is known."""
         shared, state, now = self.shared, self.state, self.shared.now()
         self.recorder.settle(now)
         view = View(message, now)
+        # The cluster does not have the circuit, so the rules of the program's declared policy
+        # apply.
         if view.missing:
             own = offline_view(self.registration.policy, message.get("offline", {}))
             view = View(message | own, now)
-        # Only a stream can ask for the next success to be reported at once. So while a stream
-        # supplies the rules for reports, the answer to a Sync does not replace them.
+        # `streamed` says that the view came on a stream, a lasting connection on which a node sends
+        # each changed view at once. Only a stream can ask for the next success to be reported at
+        # once. So while a stream supplies the rules for reports, other answers do not replace them.
         if "report" in message and (streamed or not state.streamed):
             state.report, state.streamed = Reporting(message["report"]), streamed
             self.recorder.report_next_success |= state.report.next_success
             shared.work_queue.report_within(state.report.every, now)
+        # A revision is a position in the cluster's log of events, so a higher one is newer.
         if view.revision >= state.view.revision:
+            # `renewed` says that the generation has changed. An unused permit is then worthless.
             if renewed := state.replace_view(view):
                 self.recorder.begin_generation()
                 self.permits.give_back(now)
             if renewed or view.mode_until:
                 # Wait for a random time before the first request for a permit. Otherwise all
-                # clients of a large fleet would ask at once.
+                # clients of a large fleet would ask at once. `extra_time` is 0 in a small fleet.
                 self.permits.ask_at = now + shared.random() * shared.extra_time
+            # `unregistered` says that somebody has deleted the circuit, so calls must not create it
+            # again.
             self.registration.on_view(view, bool(message.get("unregistered")), now)
             self.load.follow(view.limit, now)
             state.obey(message.get("suspension", {}), now)
+            # A view alone does not bring back a circuit that is offline because its requests for
+            # permits get no answer.
             if now < state.unanswered_at:
                 self._on_online()
+        # An error is the cluster's refusal to create the circuit. Without one, the client creates a
+        # missing circuit that it has never `seen` exist. Any other is created by its next call.
         if "error" in message:
             self.on_refused()
         elif view.missing and not self.registration.seen:
@@ -333,6 +364,8 @@ class Gate:
         now = self.shared.now()
         self.permits.ask_at, self.state.unanswered_at = now + pause, inf
         self._on_online()
+        # A grant is the cluster's yes: the ticket for one call. It waits for the next call, unless
+        # it belongs to another generation.
         if grant:
             self.permits.keep(grant, now)
             if grant.generation != self.state.view.generation:
@@ -346,6 +379,7 @@ class Gate:
         circuit keeps getting no answers, it goes offline.
         """
         state, now = self.state, self.shared.now()
+        # "ask" is how the view of a half-open circuit admits calls: only with a permit.
         if state.view.admit == "ask" and state.unanswered_at == inf:
             state.unanswered_at = asked_at + self.shared.settings.unreachable_after
         self.permits.ask_at = now + (_UNANSWERED_PAUSE if now >= state.unanswered_at else pause)
@@ -355,6 +389,7 @@ class Gate:
         """Sets the time from which the client is offline. It is infinite while a node works."""
         if at != self.state.offline_at:
             self.state.offline_at = at
+            # Without a working node, no stream supplies the rules for reports any more.
             self.state.streamed &= at == inf
             self.changed()
 
@@ -370,6 +405,7 @@ class Gate:
         That happens when an operator restores a backup.
         """
         self.recorder.settle(self.shared.now())
+        # The waiting outcomes count only in the new cluster's statistics, and change no state.
         self.recorder.outcomes.expire(inf)
         self.recorder.offline_calls.clear()
         self.registration.start_over()

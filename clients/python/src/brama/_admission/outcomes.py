@@ -38,8 +38,6 @@ Terms:
 - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for a
   class, which ignores its failures or counts them separately. All other failures count for the
   policy's *general rule*.
-- The *facts* of a failure are what the client has read from its error, such as a status or a code.
-  The cluster uses them to tell a wrong request, such as a 404, from an outage.
 - A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`, even
   if it never ends.
 - A call is *sampled* if the client has chosen it at random for a report at once. A large fleet
@@ -65,6 +63,7 @@ _MAX_COUNT = 1_000_000_000
 _MAX_CLASSES = 16
 # A longer order is left out of the report. The cluster then estimates it.
 _MAX_RUNS = 256
+# The codes for a success and a failure, in an order and in the bytes that `Tally.extend` takes.
 SUCCEEDED, FAILED = 0, 1
 _RUN_CODES = {"successes": SUCCEEDED, "failures": FAILED, "slow": 2}
 _RUN = re.compile(b"\0+|\1+")
@@ -106,6 +105,8 @@ class Tally:
         `with_order` is false, the order is not recorded, and this tally reports none.
         """
         counts, size, failures = self.counts, len(calls), calls.count(FAILED)
+        # Splitting at the successes leaves the runs of failures. The first of them continues the
+        # run with which this tally has ended so far.
         runs = calls.split(b"\0")
         if not counts["failures"]:
             counts["leading_successes"] += size - len(calls.lstrip(b"\0"))
@@ -142,11 +143,14 @@ class Tally:
 
     def to_json(self, sample: "Tally | None", with_order: bool) -> Json:
         """Returns the fields of an item. `sample` has the calls for the field of that name."""
+        # A node accepts no count above `_MAX_COUNT`.
         summary = Counter({kind: min(count, _MAX_COUNT) for kind, count in self.counts.items() if count})
         fields: Json = {"summary": summary, "classes": self.classes}
         if sample:
             counts = sample.counts
+            # The `+` leaves out the counts that are 0.
             fields["sample"] = +Counter(calls=sample.calls, failures=counts["failures"], slow=counts["slow"])
+        # The order describes the period if the item has one, and else the item's own calls.
         ordered = sample or self
         if (
             with_order
@@ -171,7 +175,10 @@ class Item:
         # `summary` has all outcomes, but counts a slow call only as slow. `results` has the
         # successes and failures, slow or not. `sampled` has only the sampled calls.
         self.summary, self.results, self.sampled = Tally(), Tally(), Tally()
+        # The facts are what the client has read from the errors, such as a status or a code. The
+        # cluster uses them to tell a wrong request, such as a 404, from an outage.
         self.facts = FactList()
+        # Whether the item has a slow call, or the end of one. Only then is `results` reported.
         self.has_slow = False
         # Whether the item takes no further outcome. A probe has an item of its own.
         self.complete = bool(permit)
@@ -199,12 +206,15 @@ class Item:
         item = self.summary.to_json(period.summary if period else None, report.order)
         if self.has_slow or (period and period.has_slow):
             item["results"] = self.results.to_json(period.results if period else None, report.order)
+        # `consecutive` has the calls among which the cluster counts consecutive failures. It is
+        # needed if the cluster asks for sampling (`report.share`), or if some call was not sampled.
         if self.generation != 0 and (report.share is not None or self.sampled.calls != self.results.calls):
             item["consecutive"] = +self.sampled.counts
         if self.generation is not None:
             item["generation"] = self.generation
         if self.permit:
             item["permit_id"] = self.permit
+        # With `report.load`, the circuit is adaptive, and the cluster wants more of the facts.
         if facts := self.facts.to_json(report.load):
             item["facts"] = facts
         if self.failure:
@@ -234,6 +244,8 @@ class Outcomes:
         is_crowded = len(self.items) >= MAX_ITEMS // 2
         if self.items and not permit:
             last = self.items[-1]
+            # An item has room for only a few different facts. A failure with further ones needs a
+            # new item.
             fits = not failure or (last.rule in (None, rule) and last.facts.has_room_for(failure))
             if last.generation == generation and (fits or is_crowded) and not last.complete:
                 return last
@@ -271,6 +283,8 @@ class Outcomes:
         if self.old.summary.counts or self.old.has_slow:
             items.insert(0, self.old)
             self.old = Item()
+        # If the policy has a rate, each item that can change the state gets the field `sample`. All
+        # but one get it empty, so that no call counts twice for the rate.
         periods = {item: Item() for item in items if report.rates and item.generation}
         if regular and self.period.began < inf:
             if report.rates:

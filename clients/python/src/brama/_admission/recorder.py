@@ -19,7 +19,8 @@ the circuit is *steady*, which means that it admits all calls.
 Terms:
 
 - A *view* is the cluster's message about one circuit. It tells the client whether to admit calls,
-  and when to report their outcomes.
+  and when to report their outcomes. `state.report` has its rules for reports, and `view.offline`
+  its rules for the offline breaker.
 - A *generation* is a number that the cluster raises with each change of the circuit's state. A call
   keeps the generation in which it was admitted. Only calls of the current generation can change the
   state.
@@ -39,21 +40,9 @@ Terms:
 - The *offline breaker* is an ordinary circuit breaker in this process. It decides about calls while
   the cluster cannot. It also decides during a *suspension*, which is the cluster's order that this
   client alone rejects its calls, because only they fail.
-- The *own breaker* is a simulated breaker that sees only this client's calls, and rejects none. It
-  says how soon the offline breaker probes again, after an *inherited* opening. That is one which
-  the offline breaker's own count of failures has not caused.
-- A *stall* is a time in which the process did not run, as in a long garbage collection.
 - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for a
   class, which ignores its failures or counts them separately. All other failures count for the
   policy's *general rule*.
-- The *totals* are the circuit's statistics. An outcome that is reported with generation 0 counts
-  only there, and changes no state.
-- A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`, even
-  if it never ends.
-- A *pause* is a stall of 3 s or more. After one, connections can be broken, and what the client
-  knows about its circuits can be out of date.
-- A client is *alone* if it has no cluster to report to. Either the program has closed it, or it is
-  *standalone*, which means that it was set up without a cluster.
 
 All methods need the lock of the client. See "When to report" in docs/internals/protocol.md.
 """
@@ -132,12 +121,17 @@ class Recorder:
         # A success cannot be quiet if it ends a run, must be reported at once, or counts for the
         # offline breaker's failure rate.
         matters = state.runs or self.report_next_success or (state.breaker and rules.rate)
+        # `lacks_only_calls` says that enough calls have failed for the failure rate, but too few
+        # were made. Then even a success can complete that rule, and must be checked.
         self._quiet = None
         if steady and not matters and not self._window.lacks_only_calls(rules):
             self._quiet = state.ticket
+        # The view states the fraction to sample, and the node caps it for the whole client. A
+        # `share` of None means that the client does not sample, and all calls count as sampled.
         self._share = min(state.report.share or 0.0, self._shared.max_share)
-        # The view can ask for a report after `every_calls` calls. The call that reaches this number
-        # must not be quiet. If the number is reached already, that report has been asked for.
+        # The view can ask for a report after `every_calls` calls. `period` has the calls since the
+        # last regular report. The call that reaches this number must not be quiet. If the number is
+        # reached already, that report has been asked for.
         room = state.report.every_calls - self.outcomes.period.summary.calls
         self._room = room - 1 if room > 0 else inf
 
@@ -149,11 +143,15 @@ class Recorder:
         waits = self.report_next_success and not report.failures
         if call.ticket is not state.ticket or call.was_slow or view.offline.rate or waits:
             return
+        # Find the item that has counted the failure, because the streak continues it. That is
+        # `old`, the item for the statistics alone, if the client is `alone`: it has no cluster to
+        # report to. An item that is `complete` takes no further outcome.
         items = self.outcomes.items
         item = items[-1] if items and not self._shared.alone else self.outcomes.old
         if item.failure is failure and not item.complete:
             limit = self._limit(self._rule(failure))
             room = min(self._room, _MAX_STREAK)
+            # The probabilities that a success and a failure are sampled.
             shares = self._share, self._share_of(failure)
             self.streak, self._quiet = Streak(state, item, failure, limit, room, shares), None
 
@@ -163,16 +161,23 @@ class Recorder:
         if not (streak and streak.calls):
             return
         calls, item, report = bytes(streak.calls), streak.item, streak.report
+        # Add the calls to each counter that they would have reached one by one: `summary` has all
+        # outcomes, `results` the successes and failures, and `sampled` the sampled calls. `period`
+        # has the calls since the last regular report.
         tallies = [item.summary, item.results, *([item.sampled] if report.share is None else [])]
         if streak.ticket.generation:
             tallies += [self.outcomes.period.summary, self.outcomes.period.results]
         for tally in tallies:
             tally.extend(calls, streak.failure.error_class, report.order)
         item.failure = streak.failure
+        # The facts are what the client has read from the error, such as a status or a code.
         item.facts.add(streak.failure, calls.count(FAILED))
         if streak.failed_at is not None and self.offline_calls.has_news():
             self.offline_calls.on_failure(streak.failed_at)
+        # Only the successes after the last failure count as a sign of recovery.
         self.offline_calls.on_successes(len(calls) - 1 - calls.rfind(FAILED))
+        # The own breaker simulates a breaker that sees only this client's calls, to time the probes
+        # of the offline breaker. It counts the failures since the last success.
         if SUCCEEDED in calls:
             self._state.own_breaker.close()
         if failures := len(calls) - 1 - calls.rfind(SUCCEEDED):
@@ -183,6 +188,7 @@ class Recorder:
     def settle(self, now: float) -> None:
         """Moves the calls of the fast paths into an item."""
         self._end_streak()
+        # Outcomes that have waited too long now count only in the statistics.
         self.outcomes.expire(self.old_before(now))
         if count := self._successes:
             state, self._successes = self._state, 0
@@ -199,15 +205,19 @@ class Recorder:
 
     def begin_generation(self) -> None:
         """Forgets the calls that count for a failure rate, because the generation has changed."""
+        # `period` has the calls since the last regular report.
         self.outcomes.period, self._window = Item(), Window()
 
     def count_rejection(self, now: float) -> None:
+        # `UNCOUNTED` is the ticket for outcomes that count only in the statistics.
         self._record(UNCOUNTED, "rejected", now)
 
     def count_slow(self, call: Running, now: float) -> None:
+        """Counts a running call that has reached the policy's `slow_call_duration`."""
         self._record(call.ticket, "slow", now)
         call.was_slow = True
         if self._state.report.slow_calls:
+            # `hurry` asks the background thread for an early report.
             self._shared.work_queue.hurry(self._key)
 
     def return_permit(self, ticket: Ticket, now: float) -> None:
@@ -222,12 +232,16 @@ class Recorder:
         process, by waiting for admission or in a stall.
         """
         state, stalls = self._state, self._shared.stalls
-        if call.began < stalls.resumed_at:  # The process was paused during the call.
+        # If the process stood still for 3 s or more during the call, the outcome says nothing about
+        # the dependency. With the ticket `UNCOUNTED`, it counts only in the statistics.
+        if call.began < stalls.resumed_at:
             if call.ticket.probe:
                 kind, failure = "ignored", None
             else:
                 call.ticket = UNCOUNTED
         if failure:
+            # `lost_its_time` adds up the call's wait and its stalls. A stall is a time in which the
+            # process did not run, as in a long garbage collection.
             excused = failure.error_class == TIMEOUT and call.lost_its_time(stalls, now)
             failure.error_class, failure.duration = self.class_of(failure), now - call.began
             if excused or state.view.rule_of(failure.error_class) in state.view.ignored:
@@ -235,9 +249,13 @@ class Recorder:
         elif kind == "successes":
             self.success_mark += 1
         call.counted = kind
+        # This call ran inside `slot_owner`, and has used that call's place under an adaptive
+        # circuit's limit of running calls. After too many such failures, it lends that place no
+        # more.
         if kind == "failures" and call.slot_owner:
             call.slot_owner.failures_inside += 1
         if kind == "ignored":
+            # An ignored probe of the offline breaker has shown nothing, so the next call may probe.
             if state.breaker and state.breaker.probe is call.ticket:
                 state.breaker.probe = None
             if not call.was_slow:
@@ -254,6 +272,8 @@ class Recorder:
         """
         view = self._state.view
         for name in () if view.rule_of(failure.error_class) in view.ignored else failure.types:
+            # `class_limits` has the rules that the cluster has sent, and `classes` those that the
+            # program has declared.
             if name in view.class_limits or name in self._registration.classes:
                 return name
         return failure.error_class
@@ -273,17 +293,25 @@ class Recorder:
         sampled = report.share is None or draw < self._share_of(failure) or bool(ticket.permit)
         item = self._record(ticket, kind, now, failure, was_slow=call.was_slow)
         item.sampled.add(kind, int(sampled))
+        # The dependency has said when to try again, and the cluster wants that at once. An item
+        # states only its last failure's time, so `complete` keeps later outcomes out of this one.
         if failure and failure.retry_after_ms and report.retry_after:
             item.complete = True
             work_queue.hurry(self._key)
         breaker = state.offline_breaker(now)
+        # The breaker also decides during a suspension. Only calls that run for lack of a cluster go
+        # into `offline_calls`, which later tells the cluster whether the dependency has recovered.
         offline = breaker and state.is_offline(now) and not state.suspended
+        # The own breaker simulates a breaker that sees only this client's calls, and rejects none.
+        # It times the probes of the offline breaker, and a success resets it.
         if failure:
             state.own_breaker.add(1, True, state.view.offline, now)
             if offline or self.offline_calls.has_news():
                 self.offline_calls.on_failure(now)
         else:
             state.own_breaker.close()
+        # A probe that hangs for 30 s is replaced by another one. `by_ticket` still has the first
+        # probe, whose success closes the breaker too.
         if breaker and (breaker.probe is ticket or (not failure and ticket in breaker.probes.by_ticket)):
             self._end_offline_probe(breaker, failure, now)
             if offline and not failure:
@@ -294,11 +322,14 @@ class Recorder:
         # admitted without a view.
         if not (state.is_current(ticket) or (ticket.generation is None and not ticket.permit)):
             return
+        # `hurry` asks for an early report. With `can_wait`, a busy node may delay it for a moment.
         if report.failures if failure else self.report_next_success:
             work_queue.hurry(self._key)
         elif sampled and report.share is not None:
             work_queue.hurry(self._key, can_wait=True)
         if failure:
+            # The cluster must learn at once when the failures end. With sampling, the sampled
+            # successes tell it that.
             self.report_next_success |= report.failures and report.share is None
             self._extend_run(item, failure, sampled, now)
         else:
@@ -321,6 +352,8 @@ class Recorder:
             if breaker.window.reaches(rules):
                 breaker.enter("open", failure.reason if failure else "too many calls fail", now + rules.open)
         elif not breaker and self._state.report.rates and self._window.reaches(rules):
+            # `check` asks for the rate report now, or returns when it may go. The work queue then
+            # runs it again at that time.
             self._owes_rate_report = True
             self._shared.work_queue.check(self._key, self.check(now))
 
@@ -350,22 +383,30 @@ class Recorder:
         if breaker:
             if breaker.state == "closed":
                 breaker.enter("open", failure.reason, now + view.offline.open)
+        # `only_mode` marks a view that has only an operator's order, which overrules the run.
         elif not (state.hold or view.only_mode):
+            # `burst` is the most time for each failure, on average, at which a run counts as fast.
             if now - run.began <= limit * state.report.burst:
                 # Failures that come this fast are no coincidence. So they all count as sampled, and
                 # the cluster sees the whole run.
                 item.sampled.add("failures", run.unsampled)
             self._shared.work_queue.hurry(self._key)
+            # A program that allows all calls without the cluster gets no hold.
             if settings.on_unreachable == "allow":
                 state.runs.clear()
             else:
                 state.hold = Hold(now + settings.acquire_timeout, failure.reason)
+                # The own breaker opens too. If the offline breaker takes over from this hold, the
+                # own breaker says when it probes.
                 state.own_breaker.open(view.offline, now)
 
     def _end_offline_probe(self, breaker: OfflineBreaker, failure: Failure | None, now: float) -> None:
         """Closes the offline breaker after its probe has succeeded, or else opens it again."""
         state, rules = self._state, self._state.view.offline
         if failure:
+            # An `inherited` opening was not caused by the breaker's own count of failures, but for
+            # example by the cluster. A whole further open period can then be far too long. So the
+            # breaker probes when one that saw only this client's calls would.
             until = state.own_breaker.retry_at(rules, now) if breaker.inherited else now + rules.open
             breaker.enter("open", failure.reason, until)
         else:
@@ -384,12 +425,16 @@ class Recorder:
     ) -> Item:
         """Adds an outcome to the item to which it belongs, and returns that item."""
         shared, outcomes, view = self._shared, self.outcomes, self._state.view
+        # The generations of a cluster that another one has replaced mean nothing to the new one.
+        # With generation 0, an outcome counts only in the statistics, and changes no state.
         generation = ticket.generation if ticket.cluster in ("", shared.cluster) else 0
-        # A call is late if an earlier generation has admitted it. Late calls share the item `old`.
-        # Otherwise each change between late and current calls would begin a new item, and only 128
-        # items can wait. That does not apply to probes with a permit, or to failures with a time to
-        # retry.
+        # A call is late if an earlier generation has admitted it. Late calls share the item `old`,
+        # which has generation 0. Otherwise each change between late and current calls would begin a
+        # new item, and only 128 items can wait. That does not apply to probes with a permit, or to
+        # failures with a time to retry.
         late = generation is not None and generation < (view.generation or 1)
+        # A client is `alone` if it has no cluster to report to. Either the program has closed it,
+        # or it is `standalone`, which means that it was set up without a cluster.
         if shared.alone or (late and not ticket.permit and not (failure and failure.retry_after_ms)):
             item = outcomes.old
         else:
@@ -398,11 +443,15 @@ class Recorder:
         item.add(kind, count, failure, was_slow)
         if failure:
             item.facts.add(failure, count)
+        # A closed client sends no more reports, so it counts the outcome as lost. The outcome of a
+        # probe with a permit is reported at once.
         if shared.alone and not shared.standalone:
             shared.dropped += count
         elif ticket.permit:
             shared.work_queue.hurry(self._key)
         elif generation and generation == view.generation:
+            # `period` has the calls since the last regular report. The view can ask for that report
+            # after `every_calls` calls.
             period = outcomes.period
             period.add(kind, count, failure, was_slow)
             period.began = min(period.began, now)
@@ -414,9 +463,11 @@ class Recorder:
         """Removes all items, for a report. Each comes with the time of its first outcome."""
         state = self._state
         self.settle(now)
+        # The failures of the hold leave with this report, so its answer ends the hold.
         if state.hold:
             state.hold.sent = True
         items = self.outcomes.take(state.report, state.view.generation, regular)
+        # For an adaptive circuit, each item also says how many calls run, and how long they take.
         if state.report.load:
             for _, item in items:
                 item["load"] = self.load.state(self._share, now)

@@ -22,8 +22,6 @@ Terms:
 - A *generation* is a number that the cluster raises with each change of the circuit's state. A call
   keeps the generation in which it was admitted. Only calls of the current generation can change the
   state.
-- A *revision* is a position in the cluster's log of events. Of two views, the one with the higher
-  revision is newer.
 - A *ticket* is the record that a call gets when it is admitted. The client needs it to count the
   call's outcome.
 - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
@@ -32,17 +30,8 @@ Terms:
   *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
   without a quorum, and can be out of date. The client obeys it only if it finds no node with a
   quorum.
-- A *session* is the random id under which a client reports. The cluster tells clients apart by it.
-- The *own breaker* is a simulated breaker that sees only this client's calls, and rejects none. It
-  says how soon the offline breaker probes again, after an *inherited* opening. That is one which
-  the offline breaker's own count of failures has not caused.
 - A client is *offline* when it has had no working cluster for some time, by default 3 s. A single
   circuit is also offline when its requests for permits have had no answer for that time.
-- A *stream* is a lasting connection on which a node sends each changed view at once.
-- *Advice* is the time to retry that a call gets if it is rejected after the open period has ended.
-  That time grows while callers keep returning.
-- A *tag* identifies the content of a view. The client sends the tag that it has, and the node
-  leaves out the view if it has not changed. An empty tag always gets the view.
 - A client is *alone* if it has no cluster to report to. Either the program has closed it, or it is
   *standalone*, which means that it was set up without a cluster.
 
@@ -97,28 +86,36 @@ class State:
         self._obeyed: View | None = None
         # When the cluster wants reports.
         self.report = Reporting({})
-        # Whether `report` came on a stream. The answers to other requests then do not replace it.
+        # Whether `report` came on a stream, a lasting connection on which a node sends each changed
+        # view at once. The answers to other requests then do not replace it.
         self.streamed = False
         # The ticket of the ordinary calls of the current generation.
         self.ticket = Ticket(None, "")
-        # Counts cancelled probes. It lasts across generations, while `probes` is made anew for
-        # each.
+        # Counts how often a probe was cancelled long after a call beside it was rejected. After
+        # three such rounds, the calls beside the next probe wait instead. The count lasts across
+        # generations, while `probes` is made anew for each.
         self._late_rounds = LateRounds()
         # The probes of this process in the current generation.
         self.probes = Probes(self._late_rounds)
+        # Gives the time to retry to a call that is rejected after the open period has ended. That
+        # time grows while callers keep returning.
         self.advice = Advice()
         # From this time on, the client is offline. It is infinite while a node works.
         self.offline_at = -inf if shared.alone else inf
         # When this circuit alone goes offline, because its requests for permits get no answer.
         self.unanswered_at = inf
         self.breaker: OfflineBreaker | None = None
+        # A simulated breaker that sees only this client's calls, and rejects none. It says how soon
+        # the offline breaker probes if something other than its own count of failures has opened
+        # it.
         self.own_breaker = OwnBreaker()
         # The consecutive failures for each rule of the policy. A rule for one kind of failure has a
         # name such as `timeout` or `5xx`. The name "" stands for all other failures.
         self.runs: dict[str, Run] = {}
         self.hold: Hold | None = None
         self.suspended = False
-        # The revision of the last suspension, so that each is obeyed once.
+        # The revision of the last suspension, so that each is obeyed once. A revision is a position
+        # in the cluster's log of events, so a higher one is newer.
         self.last_suspension = 0
         self._shared, self._name = shared, name
 
@@ -142,12 +139,15 @@ class State:
         if self.heard and now >= self.offline_at:
             self.obey_newest_mode(now)
         view, hold = self.view, self.hold
+        # The view cannot decide if the cluster does not have the circuit (`missing`). Nor can a
+        # copy that was made for a heard mode (`only_mode`), once that mode has ended.
         lacks_view = (view.missing or view.only_mode) and now >= view.mode_until
         if not (lacks_view or self.is_offline(now) or self.suspended or (hold and now >= hold.until)):
             self.breaker = None
         elif not self.breaker:
             # A new breaker begins open if a hold has begun, or if the last view says open ("none")
-            # or half-open ("ask") without a mode. Otherwise it begins closed.
+            # or half-open ("ask") without a mode. `inherit` opens it until the given time.
+            # Otherwise it begins closed.
             self.breaker = OfflineBreaker(self._on_offline_change, self._late_rounds)
             if hold:
                 self.breaker.inherit(
@@ -159,6 +159,8 @@ class State:
 
     def _on_offline_change(self, previous: str, state: str, reason: str | None) -> None:
         self._on_new_state(state)
+        # This tells the program's listeners, but only if the client is alone. Other clients get the
+        # cluster's events.
         self._shared.announce(self._name, previous, state, reason)
 
     def _on_new_state(self, state: str) -> None:
@@ -183,11 +185,15 @@ class State:
             self.ticket, self.probes = ticket, Probes(self._late_rounds)
             self._on_new_state(view.state)
             if view.admit == "all":
+                # The cluster has closed the circuit, so this client's earlier failures no longer
+                # count.
                 self.own_breaker.close()
+        # A new generation or a mode is a newer decision than all that this client has made itself.
         if renewed or view.mode_until:
             self.end_hold()
             self.breaker, self.suspended, self.unanswered_at = None, False, inf
         self.view = self._trusted = view
+        # If the heard view that the client obeys is still the newer one, apply it to this view too.
         if not self.confirm_view(view.revision) and self._obeyed:
             self._obeyed = None
             self.obey_newest_mode(self._shared.now())
@@ -212,6 +218,8 @@ class State:
             self.end_hold()
             self.breaker, self.suspended = None, False
         if has_mode or self.view.mode_until:
+            # The tag identifies the known view, so that a node can leave out an unchanged one.
+            # Clear it, so that the next node with a quorum sends the whole view.
             self._trusted.tag = ""
             self.view = self._trusted.with_mode_of(newest)
 
@@ -226,9 +234,12 @@ class State:
 
     def obey(self, suspension: Json, now: float) -> None:
         """Begins a suspension, if it names a session of this client and is new."""
+        # A session is the random id under which a client reports.
         named = any(session in suspension.get("sessions", ()) for session in self._shared.sessions)
         if named and suspension["revision"] != self.last_suspension:
             self.suspended, self.last_suspension = True, suspension["revision"]
+            # A suspension means that this client's own calls fail, so the simulated breaker opens
+            # too.
             self.own_breaker.open(self.view.offline, now)
             if breaker := self.offline_breaker(now):
                 until = now + seconds(suspension, "remaining_ms", inf)

@@ -22,8 +22,6 @@ Terms:
 - A *generation* is a number that the cluster raises with each change of the circuit's state. A call
   keeps the generation in which it was admitted. Only calls of the current generation can change the
   state.
-- A *revision* is a position in the cluster's log of events. Of two views, the one with the higher
-  revision is newer.
 - A *mode* is an operator's order that overrules the policy, such as `forced_open`. A node has a
   *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
   without a quorum, and can be out of date. The client obeys it only if it finds no node with a
@@ -43,9 +41,6 @@ Terms:
 - A call is *sampled* if the client has chosen it at random for a report at once. A large fleet
   cannot report every call at once, so the cluster counts its consecutive failures only among the
   sampled calls.
-- A *standalone* client is set up to work without any cluster, as in tests.
-- A *stop* is an adaptive circuit's answer to an outage. The circuit stays closed, but admits only a
-  trickle of calls.
 - A *regular* report sends the waiting outcomes to the cluster, about once a second. An *early*
   report goes at once, because an outcome can change a decision.
 """
@@ -114,6 +109,8 @@ class View:
     def __init__(self, view: Json, now: float) -> None:
         # Identifies the content, so that a node need not send an unchanged view again.
         self.tag: str = view.get("tag", "")
+        # A position in the cluster's log of events. Of two views, the one with the higher revision
+        # is newer.
         self.revision = int(view.get("revision", 0))
         self.admit: str = view.get("admit", "missing")
         self.missing = self.admit not in ("all", "none", "ask")
@@ -149,7 +146,8 @@ class View:
         self.shed_wait = seconds(rejection, "retry_after_ms")
         self.shed_spacing = seconds(rejection, "spacing_ms")
         self.max_backlog = seconds(rejection, "max_backlog_ms")
-        # Whether a stop is in force.
+        # Whether the dependency is down. An adaptive circuit then stays closed, but admits only a
+        # trickle of calls.
         self.down = bool(rejection.get("down"))
         # The limit on running calls, as the node has sent it, or None.
         self.limit: Json | None = view.get("limit")
@@ -203,19 +201,27 @@ def offline_view(policy: Json, defaults: Json, standalone: bool = False) -> Json
     options that the policy does not set. The result has the form of a view from a node.
     """
     rules = {"failures": 5, "rate": 0, "min_calls": 20, "window_ms": 10_000, "open_ms": 60_000} | defaults
+    # For each option of a policy, the name of the offline breaker's rule that it sets.
     own = {"max_attempts": "failures", "failure_rate_threshold": "rate", "minimum_calls": "min_calls"}
     rules |= {rule: policy[option] for option, rule in own.items() if option in policy}
     window = policy.get("window", {})
     rules["window_ms"] = window.get("ms", rules["window_ms"])
+    # A window of the last N calls never has more than N. `OFF` is a number so high that it stands
+    # for no limit.
     rules["min_calls"] = min(rules["min_calls"], window.get("calls", OFF))
     if "expiry" in policy:
         rules["open_ms"] = policy["expiry"].get("ms", inf)
-    further = {} if standalone else policy  # A standalone client ignores these options.
+    # A standalone client is set up to work without any cluster, as in tests. It ignores the options
+    # that are read from `further`.
+    further = {} if standalone else policy
+    # The offline breaker has only one count, so the lower of the two thresholds opens it.
     rules["failures"] = min(rules["failures"] or OFF, further.get("failure_count_threshold") or OFF)
+    # A progressive open period grows with each opening. The offline breaker uses its first length.
     if further.get("expiry_strategy") == "progressive":
         rules["open_ms"] = further.get("initial_expiry_ms", rules["open_ms"])
     if further.get("adaptive"):
         rules["open_ms"] = min(rules["open_ms"], _ADAPTIVE_PAUSE_MS)
+    # A view calls a rule's number of failures `hold_after`, and a policy calls it `max_attempts`.
     classes = {
         name: rule | {"hold_after": rule.get("max_attempts", 0)}
         for name, rule in policy.get("classes", {}).get("rules", {}).items()
