@@ -19,9 +19,7 @@
  * - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
  *   cluster's permission for one probe.
  * - A *sibling* is a call that begins together with a probe of its circuit. Its rejection can make
- *   the program cancel the probe, so a sibling may have to wait for the probe instead. A sibling
- *   that has waited for 30 s, or for a quarter of its time, is *overdue*. Up to eight overdue
- *   siblings of a probe are admitted without a permit.
+ *   the program cancel the probe, so a sibling may have to wait for the probe instead.
  * - A *hold* begins when this client alone has had enough failures in a row to open the circuit.
  *   New calls then wait until the cluster has answered the report of these failures.
  * - The *offline breaker* is an ordinary circuit breaker in this process. It decides about calls
@@ -31,21 +29,17 @@
  *   *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
  *   without a quorum, and can be out of date. The client obeys it only if it finds no node with a
  *   quorum.
- * - A *ramp* is a time after the circuit has closed, in which it admits a rising fraction of the
- *   calls.
  * - *Shedding* is how an adaptive circuit rejects calls without opening. It admits only a fraction
  *   of the calls, or sets a *limit* on how many run at a time.
  * - A *slot* is the place of one running call, while an adaptive circuit limits how many run at a
  *   time. An *inner* call begins inside another call of the same circuit, the *outer* call. It uses
  *   the slot of the outer call.
- * - A *generation* is a number that the cluster raises with each change of the circuit's state. A
- *   call keeps the generation in which it was admitted. Only calls of the current generation can
- *   change the state.
- * - A circuit is *missing* while the cluster does not have it. A client *registers* the circuit to
- *   create it there.
  *
- * A call whose ticket has generation 0 counts only in the circuit's statistics, and changes no
- * state. Times are in milliseconds. See "Decide" and "Waits" in docs/internals/protocol.md.
+ * A ticket begins with a *generation*, a number that the cluster raises with each change of the
+ * circuit's state. Only calls of the current generation can change the state. So a call that gets
+ * `new Ticket(0, ...)` counts only in the circuit's statistics.
+ *
+ * Times are in milliseconds. See "Decide" and "Waits" in docs/internals/protocol.md.
  */
 
 import { RejectedError, type RejectionCause, type State } from "../base/errors.js";
@@ -109,6 +103,7 @@ export function admit(
 ): Decision | Promise<Decision> {
   const now = gate.context.clock.now();
   const { outer } = gate.nesting;
+  // The cluster needs the timeout of calls to find an adaptive circuit's limit.
   if (timeout < Infinity && !outer?.isOfProbe) gate.recorder.load.timeout = timeout;
   const deadline = signal ? Math.min(timeout, SIGNAL_DEADLINE) : timeout;
   const siblingDeadline = signal?.aborted ? now : Infinity;
@@ -137,16 +132,18 @@ function decide(gate: Gate, now: number, caller: Caller): Decision | number {
   const { outer } = caller;
 
   // 1. A call that begins inside a probe of its circuit is admitted. Otherwise the probe would
-  // fail.
+  // fail. The same holds inside a sibling that was admitted beside a running probe.
   if (outer?.isOfProbe) return start(gate, new Ticket(0, "", now), outer);
 
   // 2. Without a current view, the call waits for one. If none comes, a heard mode applies.
   const waitUntil = endOfWait(gate, caller, VIEW_PART);
   const viewAt = awaitView(gate, now, caller, waitUntil);
   if (now < viewAt) return viewAt;
+  // An outer call lends its slot only until the circuit's state changes, or until too many of its
+  // inner calls have failed.
   const slotOwner = outer?.sharesSlot(view, state.cluster) ? outer : undefined;
-  // `offlineBreaker` can put a heard mode into force, so it must run before `forcing` reads that
-  // mode. While such a mode lasts, there is no breaker.
+  // `forcing` is the view with the heard mode, while the client obeys one. `offlineBreaker` can put
+  // a heard mode into force, so it must run first. While such a mode lasts, there is no breaker.
   const breaker = state.offlineBreaker(now);
   const forcing = state.heard.forcing(now);
   if (forcing?.admit === "none")
@@ -164,6 +161,8 @@ function decide(gate: Gate, now: number, caller: Caller): Decision | number {
 
   // 5. The circuit is open: the view admits no call.
   if (view.admit === "none") {
+    // The open period can be over before the half-open view arrives. `advice` then chooses the time
+    // to retry, which grows while callers keep returning.
     const retryAfter = now < view.retryAt ? view.retryAt - now : state.advice.next(now);
     return reject(gate, now, view.state, view.reason, retryAfter, view.modeUntil ? "forced" : undefined);
   }
@@ -175,14 +174,18 @@ function decide(gate: Gate, now: number, caller: Caller): Decision | number {
   // of its outer call.
   const { shedding } = view;
   if (shedding) {
-    // `isDown` means that the circuit admits only a trickle of calls. The state must then know when
-    // the last call came.
+    // `isDown` means that the dependency is down, and the circuit admits only a trickle of calls.
+    // The program's observers are then told "open", or "half_open" if no call has come for some
+    // time. `endSilence` notes that a call has come.
     if (shedding.isDown) state.endSilence(now);
+    // `load` applies the fraction and the limit. `backlog` gives each rejected call its own time to
+    // retry, so that they return one after another.
     if (!slotOwner && !gate.recorder.load.admits(now, shedding.share))
       return reject(gate, now, view.state, shedding.reason, gate.backlog.add(shedding, now), "shedding");
   }
 
-  // 8. A ramp rejects calls at random. It does not apply during shedding.
+  // 8. A ramp is a time after the circuit has closed, in which it admits a rising fraction of the
+  // calls. It rejects the others at random, and does not apply during shedding.
   if (!shedding && now < view.rampUntil && Math.random() >= view.admittedShare(now))
     return reject(gate, now, view.state, "the circuit has just closed", RETRY_SOON, "ramp");
 
@@ -236,9 +239,12 @@ function awaitView(gate: Gate, now: number, caller: Caller, limit: number): numb
   // wait for a new one. `search` asks further nodes, and can bring a heard mode.
   const freshAt = state.feed?.need(now) ?? 0;
   if (!view.missing && !freshAt) return 0;
+  // An offline client, or one that obeys a heard mode, does not wait. The exception is that a node
+  // without a quorum has yet to say whether the circuit has a mode.
   if (state.isOffline(now)) {
     if (!view.missing || !search?.expectsMode()) return 0;
   } else if (heard.forcing(now) && !search?.expectsMode()) return 0;
+  // A circuit is missing while the cluster does not have it. The call asks to create it there.
   if (view.missing) registration.onCall(now);
   // A new client needs time before its first request, for example to load code. That time is added
   // to the wait, but can at most double it.
@@ -269,10 +275,14 @@ function decideProbe(
     return permit ? startProbe(gate, ticket, slotOwner, probes, caller) : start(gate, ticket, slotOwner);
   }
   const waitUntil = endOfWait(gate, caller, PERMIT_PART);
+  // No permit can come in time: the client may not ask again before `askAt`, or the wait is over.
   if (now < permits.askAt || now >= waitUntil) {
     const canWait = now < caller.siblingDeadline && !gate.context.unreachable;
+    // `detains` says that this call is a sibling, in a program that has cancelled probes before.
     if (canWait && probes.detains(caller.askedAt)) return decideSibling(gate, probes, now, caller);
     const error = reject(gate, now, view.state, view.reason, advice.next(now, permits.askAt - now));
+    // If a probe is cancelled soon after this rejection, later siblings wait. A call that has
+    // waited is no such evidence, because its deadline can cancel the probe by itself.
     if (!hasWaited(caller)) probes.onRejected(error, caller.askedAt, now);
     return error;
   }
@@ -292,8 +302,9 @@ function decideOffline(
   slotOwner: Ticket | undefined,
 ): Decision | number {
   const { view, cluster, suspended, unansweredAt } = gate.state;
-  // If only the requests for permits get no answer, the circuit keeps sending them. The call does
-  // not wait for the answer.
+  // From `unansweredAt` on, the breaker decides because requests for permits get no answer. While
+  // the client still reaches the cluster, it keeps asking, because an answer hands the decision
+  // back. The call does not wait for the answer.
   if (now >= Math.max(unansweredAt, gate.permits.askAt) && !gate.state.isOffline(now)) gate.permits.ask();
   const choice = gate.state.offlineChoice();
   if (choice === "reject") {
@@ -307,10 +318,12 @@ function decideOffline(
     );
   }
   const state = gate.state.at(now);
+  // A standalone client was set up without a cluster, so its rejections do not say "offline".
   const cause = suspended ? "suspended" : gate.context.standalone ? undefined : "offline";
   if (choice === "allow" || state === "closed")
     return start(gate, new Ticket(view.generation, cluster, now), slotOwner);
   if (state === "open") return reject(gate, now, state, breaker.reason, breaker.retryAt - now, cause);
+  // The breaker is half-open, and treats inner calls and siblings as `decideProbe` does.
   if (breaker.probes.coversCall(now)) return start(gate, new Ticket(0, "", now), slotOwner);
   if (breaker.probe) {
     if (now < caller.siblingDeadline && breaker.probes.detains(caller.askedAt))
@@ -319,13 +332,15 @@ function decideOffline(
     if (!hasWaited(caller)) breaker.probes.onRejected(error, caller.askedAt, now);
     return error;
   }
+  // This call becomes the breaker's probe. If it hangs, another call may probe at `retryAt`.
   breaker.retryAt = now + PROBE_WAIT_LIMIT;
   return (breaker.probe = startProbe(gate, new Ticket(0, "", now), slotOwner, breaker.probes, caller));
 }
 
 /**
- * Decides about a sibling, whose rejection would cancel a probe. It waits until it is overdue. Then
- * it is admitted, or keeps waiting if eight others have been.
+ * Decides about a sibling, whose rejection would cancel a probe. It waits until it is *overdue*:
+ * for 30 s, or for a quarter of its timeout. Then it is admitted without a permit, or keeps waiting
+ * if eight other siblings of that probe have been.
  */
 function decideSibling(gate: Gate, probes: Probes, now: number, caller: Caller): Ticket | number {
   const { askedAt, timeout } = caller;
@@ -336,6 +351,7 @@ function decideSibling(gate: Gate, probes: Probes, now: number, caller: Caller):
   const probe = probes.letPass(askedAt);
   if (!probe) return (caller.detainedUntil = caller.siblingDeadline);
   const ticket = new Ticket(0, "", now);
+  // The inner calls of this sibling pass too, for as long as that probe runs.
   ticket.beside = probe;
   return start(gate, ticket, undefined);
 }
@@ -357,6 +373,8 @@ function startProbe(
 function start(gate: Gate, ticket: Ticket, slotOwner: Ticket | undefined): Ticket {
   ticket.slotOwner = slotOwner;
   gate.recorder.begin(ticket);
+  // A probe, an admitted sibling and a call with its own slot let their inner calls pass. `nesting`
+  // finds inner calls only while such a call runs.
   if (ticket.canShare) gate.nesting.begin();
   return ticket;
 }
@@ -371,10 +389,11 @@ function reject(
   cause?: RejectionCause,
 ): RejectedError {
   gate.recorder.countRejection();
+  // If the circuit admits only a few calls, consumers of queues now pause for 0.5 to 5 s.
   backOff(gate, now, delay);
   if (cause !== "forced" && cause !== "ramp" && cause !== "shedding") {
-    // `own` simulates a breaker that sees only this client's calls. It counts this call as one that
-    // would have failed.
+    // `own` simulates a breaker that sees only this client's calls, and says how soon the offline
+    // breaker probes again. It counts this call as one that would have failed.
     gate.state.own.add(1, false, gate.state.view.offline, now);
   }
   const retryAfter = delay < Infinity ? Math.max(Math.ceil(delay), 0) : undefined;

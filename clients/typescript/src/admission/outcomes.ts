@@ -39,8 +39,6 @@
  * - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for a
  *   class, which ignores its failures or counts them separately. All other failures count for the
  *   policy's *general rule*.
- * - The *facts* of a failure are what the client has read from its error, such as a status or a
- *   code. The cluster uses them to tell a wrong request, such as a 404, from an outage.
  * - A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`,
  *   even if it never ends.
  * - A call is *sampled* if the client has chosen it at random for a report at once. A large fleet
@@ -131,6 +129,7 @@ export class Tally {
   /** Returns the fields of an item. `sample` has the calls for the field of that name. */
   encode(sample: Tally | undefined, withOrder: boolean): wire.Tally {
     const tally: wire.Tally = { summary: this.counts() };
+    // The order describes the period if the item has one, and else the item's own calls.
     const { calls, failures, slow, order } = sample ?? this;
     if (this.classes) tally.classes = Object.fromEntries(this.classes);
     if (sample) tally.sample = withoutZeros({ calls, failures, slow });
@@ -145,6 +144,7 @@ export class Tally {
     if (known > 0 || this.classes.size < MAX_CLASSES) this.classes.set(name, known + count);
   }
 
+  /** Adds calls to the order. `code` is 0 for successes, 1 for failures and 2 for slow calls. */
   private extendOrder(code: number, count: number): void {
     const { order } = this;
     const last = order.length > 0 ? order[order.length - 1] : undefined;
@@ -161,11 +161,16 @@ export class Item {
   readonly results = new Tally();
   /** The calls that were sampled for a report at once. */
   readonly sampled = new Tally();
+  /** Whether the item has a slow call, or the end of one. Only then is `results` reported. */
   hasSlow = false;
   /** The item takes no further outcome. */
   complete: boolean;
   /** The last failure, whose reason the item reports. */
   failure: Failure | undefined;
+  /**
+   * What the client has read from the errors, such as a status or a code. The cluster uses these
+   * *facts* to tell a wrong request, such as a 404, from an outage.
+   */
   facts: FactCounts | undefined;
   /**
    * The rule that counts this item's failures. It is a class, a range such as `5xx`, or "" for the
@@ -215,11 +220,15 @@ export class Item {
   encode(name: wire.Name, report: Reporting, period: Item | undefined): wire.Item {
     const item: wire.Item = { name, ...this.summary.encode(period?.summary, report.order) };
     if (this.hasSlow || period?.hasSlow) item.results = this.results.encode(period?.results, report.order);
+    // `consecutive` has the calls among which the cluster counts consecutive failures. It is needed
+    // if the cluster asks for sampling (`report.share`), or if some call was not sampled.
     if (this.generation !== 0 && (report.share !== undefined || this.sampled.calls !== this.results.calls)) {
       item.consecutive = this.sampled.counts();
     }
     if (this.generation !== undefined) item.generation = this.generation;
     if (this.permit) item.permit_id = this.permit;
+    // Facts may name only a class that the item has counted, so they are encoded with those
+    // classes.
     if (this.facts) item.facts = this.facts.encode((item.results ?? item).classes);
     if (this.failure) {
       item.reason = this.failure.reason;
@@ -277,6 +286,8 @@ export class Outcomes {
     const last = items.length > 0 ? items[items.length - 1] : undefined;
     if (last && !permit && !last.complete && last.generation === generation) {
       const hasRule = rule === undefined || (last.rule ?? rule) === rule;
+      // An item has room for only a few different facts. A failure with further ones needs a new
+      // item.
       const hasRoom = !failure || !last.facts || last.facts.fits(failure);
       // When half of the items are used, failures of different rules share an item.
       if ((hasRule && hasRoom) || items.length >= MAX_ITEMS / 2) return last;
@@ -326,6 +337,7 @@ export class Outcomes {
       items.unshift(this.totals);
       this.totals = new Item(0);
     }
+    // Only some of the full items go at a time, which bounds the size of a report.
     items.unshift(...this.full.splice(0, MAX_ITEMS / 4));
     let withSample: Item | undefined;
     if (regular && period.began < Infinity) {
@@ -336,6 +348,8 @@ export class Outcomes {
       }
     }
     return items.map((item) => {
+      // If the policy has a rate, each item that can change the state gets the field `sample`. All
+      // but one get it empty, so that no call counts twice for the rate.
       const empty = report.rates && item.generation ? new Item(0) : undefined;
       return { began: item.began, item: item.encode(name, report, item === withSample ? period : empty) };
     });

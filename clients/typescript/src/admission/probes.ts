@@ -143,6 +143,10 @@ export class Probes {
     return new Probes(this.late);
   }
 
+  /**
+   * Remembers an admitted probe, which becomes the trial after three late rounds. `hasWaited` says
+   * that this call has first waited as the sibling of another probe.
+   */
   begin(ticket: Ticket, hasWaited: boolean): void {
     // A program can forget to end a probe. So drop the probes for which no sibling waits any more.
     this.forget((other) => other.began + SIBLING_AGE + PROBE_WAIT_LIMIT < ticket.began);
@@ -198,12 +202,15 @@ export class Probes {
     const probe = this.pending.get(ticket);
     if (!probe || probe.isCancelled) return;
     probe.isCancelled = true;
+    // The probe's function can end long after its signal has aborted, so the abort counts as the
+    // cancellation. Only a rejection before that time can have caused it.
     const cancelledAt = Math.min(probe.abortedAt, now);
     const earlier = probe.rejections.filter(({ at }) => at <= cancelledAt);
     if (earlier.some(({ at, isAnswered }) => !isAnswered && cancelledAt - at <= BLAME_TIME)) {
       this.siblings.wait = true;
     } else if (earlier.length > 0 && !probe.isCounted) {
       this.late.rounds++;
+      // The probes that run beside this one belong to the same round, and must not count it again.
       for (const each of this.pending.values()) each.isCounted = true;
     }
   }

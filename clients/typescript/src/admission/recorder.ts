@@ -16,7 +16,8 @@
  * Terms:
  *
  * - A *view* is the cluster's message about one circuit. It tells the client whether to admit
- *   calls, and when to report their outcomes.
+ *   calls, and when to report their outcomes. `state.report` has its rules for reports, and
+ *   `view.offline` its rules for the offline breaker.
  * - A *generation* is a number that the cluster raises with each change of the circuit's state. A
  *   call keeps the generation in which it was admitted. Only calls of the current generation can
  *   change the state.
@@ -42,15 +43,6 @@
  * - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for a
  *   class, which ignores its failures or counts them separately. All other failures count for the
  *   policy's *general rule*.
- * - A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`,
- *   even if it never ends.
- * - The *own breaker* is a simulated breaker that sees only this client's calls, and rejects none.
- *   It says how soon the offline breaker probes again, after an *inherited* opening. That is one
- *   which the offline breaker's own count of failures has not caused.
- * - A *pause* is a stall of 3 s or more. After one, connections can be broken, and what the client
- *   knows about its circuits can be out of date.
- * - A client is *alone* if it has no cluster to report to. Either the program has closed it, or it
- *   is *standalone*, which means that it was set up without a cluster.
  *
  * Times are in milliseconds. See "Report" in docs/internals/protocol.md.
  */
@@ -97,6 +89,10 @@ export class Recorder {
   successes = 0;
   /** When a probe of the offline breaker last succeeded. Earlier failures are out of date. */
   private recoveredAt = -Infinity;
+  /**
+   * Watches the running calls. A call is *slow* from the moment at which it has run for the
+   * policy's `slow_call_duration`, even if it never ends.
+   */
   private readonly slowCalls: SlowCalls;
   /**
    * Asks for a report when this client's own calls reach the failure rate that opens the circuit.
@@ -117,8 +113,11 @@ export class Recorder {
     const { clock } = this.context;
     const { slow } = this.state.view;
     ticket.running = true;
+    // At the call's end, these two marks show how long the process has stalled meanwhile, and
+    // whether another call has succeeded.
     ticket.stalledBefore = clock.stalls.total;
     ticket.successesBefore = this.successes;
+    // Make sure that the timer runs which detects stalls.
     clock.stalls.beginCall();
     if (this.state.report.load) this.load.begin(ticket);
     if (slow) this.slowCalls.add(ticket, slow);
@@ -133,7 +132,9 @@ export class Recorder {
   }
 
   countRejection(): void {
+    // `old` is the item for outcomes that count only in the totals.
     this.outcomes.old.summary.rejected++;
+    // A closed client sends no more reports, so it counts the outcome as lost.
     if (this.context.closed) this.context.drop(1, CLOSED);
   }
 
@@ -147,10 +148,13 @@ export class Recorder {
     if (outcome === "success") this.successes++;
     this.load.end(ticket, outcome);
     if (context.closed) context.drop(1, CLOSED);
+    // Outcomes that have waited too long now count only in the totals.
     this.outcomes.expire(this.oldBefore(now));
     this.slowCalls.remove(ticket, now);
     const ignored = failure ? this.ignores(ticket, failure) : outcome === "ignored";
+    // Only a probe has `ticket.probes`. It is ignored if the process stood still while it ran.
     if (ignored || (ticket.probes && this.wasInterrupted(ticket))) {
+      // An ignored probe of the offline breaker has shown nothing, so the next call may probe.
       if (state.breaker?.probe === ticket) state.breaker.probe = undefined;
       if (!ticket.wasSlow) this.record(ticket, "ignored", now);
       return "ignored";
@@ -158,6 +162,7 @@ export class Recorder {
     // A slow probe with a permit was reported when it became slow, so its end does not count.
     if (!(ticket.wasSlow && ticket.permit)) {
       this.countResult(ticket, failure, now);
+      // The result can have opened or closed the breaker. `at` tells the program's observers.
       if (state.breaker) state.at(now);
     }
     return failure ? "failure" : "success";
@@ -174,10 +179,13 @@ export class Recorder {
   take(name: wire.Name, regular: boolean): Taken[] {
     const { state, outcomes } = this;
     outcomes.expire(this.oldBefore(this.context.clock.now()));
+    // The failures of a hold and the ended probes leave with this report. Its answer ends the hold,
+    // and the wait of other calls for those probes.
     if (state.hold) state.hold.sent = true;
     state.probes.onSent();
     const taken = outcomes.take(name, state.report, state.view.generation, regular);
     taken.unshift(...this.offline.take(name, this.context.clock.now()));
+    // For an adaptive circuit, each item also says how many calls run, and how long they take.
     if (state.report.load) {
       const share = Math.min(state.report.share ?? 0, this.context.maxShare);
       const load = this.load.state(share, this.context.clock.now());
@@ -197,6 +205,7 @@ export class Recorder {
 
   /** Forgets the calls that count for a failure rate. */
   forgetCalls(): void {
+    // `period` has the calls since the last regular report.
     this.outcomes.period = new Item(0);
     this.rateAlarm.clear();
   }
@@ -214,7 +223,8 @@ export class Recorder {
   }
 
   /**
-   * Whether the process had a pause during the call. Such a call says nothing about the dependency.
+   * Whether the process had a stall of 3 s or more during the call. `resumedAt` is the end of the
+   * last such stall. Such a call says nothing about the dependency.
    */
   private wasInterrupted(ticket: Ticket): boolean {
     return ticket.began < this.context.clock.stalls.resumedAt;
@@ -225,17 +235,26 @@ export class Recorder {
     const { state } = this;
     const { report, view } = state;
     const kind = failure ? "failures" : "successes";
+    // The view states the fraction to sample, and the node caps it for the whole client. Without a
+    // `report.share`, the client does not sample, and all calls count as sampled.
     const share = Math.min(report.share ?? 0, this.context.maxShare) * (failure ? report.failureFactor : 1);
     const sampled = report.share === undefined || ticket.permit !== "" || Math.random() < share;
     const item = this.record(ticket, kind, now, failure);
     if (sampled) item.sampled.add(kind, 1);
+    // The dependency has said when to try again, and the cluster wants that at once. An item states
+    // only its last failure's time, so `complete` keeps later outcomes out of this one.
     if (failure?.retryAfter && report.retryAfter) {
       item.complete = true;
       this.hurry();
     }
     const breaker = state.offlineBreaker(now);
+    // `own` simulates a breaker that sees only this client's calls, and rejects none. It times the
+    // probes of the offline breaker, and a success resets it.
     if (failure) state.own.add(1, true, view.offline, now);
     else state.own.close();
+    // `offline` later tells the cluster whether the dependency has recovered. It follows the calls
+    // that run for lack of a cluster (`isCutOff`), and further ones until its report leaves
+    // (`isDue`).
     if (this.offline.isDue || (breaker && !state.suspended && state.isCutOff(now))) {
       if (failure) this.offline.onFailure(now);
       else if (ticket.probes && ticket.probes === breaker?.probes) this.offline.probeBegan = ticket.began;
@@ -254,12 +273,17 @@ export class Recorder {
     if (failure ? report.failures : this.reportNextSuccess) this.hurry();
     else if (sampled && report.share !== undefined) this.hurry({ canWait: true });
     if (failure) {
+      // The cluster must learn at once when the failures end. With sampling, the sampled successes
+      // tell it that.
       this.reportNextSuccess ||= report.failures && report.share === undefined;
       this.extendRun(item, failure, sampled, now);
     } else {
       this.reportNextSuccess = false;
       if (state.runs.size > 0) state.runs.clear();
     }
+    // The rest is for a policy with a failure rate. If this client's calls alone reach that rate,
+    // it reports them, or opens the offline breaker. A client that is `alone` has no cluster to
+    // tell.
     if (!view.offline.rate) return;
     if (report.rates && current && !this.context.alone) this.rateAlarm.add(!!failure, view.offline, now);
     if (breaker?.state === "closed" && breaker.window.add(!!failure, view.offline, now)) {
@@ -280,17 +304,25 @@ export class Recorder {
     runs.set(rule, run);
     run.failures++;
     if (!sampled) run.unsampled++;
+    // A rule for a class has its own length, `holdAfter`. The general rule has one length for the
+    // offline breaker, and one for a hold.
     const limit = view.classes.get(rule)?.holdAfter ?? (breaker ? view.offline.failures : view.holdAfter);
+    // `forcing` is an operator's order that a node without a majority has told. It overrules the
+    // run.
     if (run.failures < limit || state.heard.forcing(now)) return;
     if (breaker) {
       if (breaker.state === "closed") breaker.enter("open", failure.reason, now + view.offline.open);
     } else if (!state.hold) {
+      // `burst` is the most time for each failure, on average, at which a run counts as fast.
       // Failures that come this fast are no coincidence. So they all count as sampled, and the
       // cluster sees the whole run.
       if (now - run.began <= limit * state.report.burst) item.sampled.add("failures", run.unsampled);
       this.hurry();
+      // A program that allows all calls without the cluster gets no hold.
       if (settings.onUnreachable === "allow") return runs.clear();
       state.hold = { until: now + settings.acquireTimeout, reason: failure.reason, sent: false };
+      // The simulated breaker opens too. If the offline breaker takes over from this hold, the
+      // simulated one says when it probes.
       state.own.open(view.offline, now);
     }
   }
@@ -300,6 +332,9 @@ export class Recorder {
     const { state } = this;
     if (failure) {
       const rules = state.view.offline;
+      // An `inherited` opening was not caused by the breaker's own count of failures, but for
+      // example by the cluster. A whole further open period can then be far too long. So the
+      // breaker probes when one that saw only this client's calls would.
       const until = breaker.inherited ? state.own.retryAt(rules, now) : now + rules.open;
       breaker.enter("open", failure.reason, until);
     } else {
@@ -334,12 +369,17 @@ export class Recorder {
             failure,
           );
     item.add(kind, failure, wasSlow);
+    // The facts are what the client has read from the error, such as a status or a code. For an
+    // adaptive circuit, they include the call's duration.
     if (failure?.facts) outcomes.addFacts(item, failure, report.load ? now - ticket.began : undefined);
-    // Without a cluster, the item is never sent. It would keep the error's text in memory for ever.
+    // A client is `alone` if it has no cluster, or if the program has closed it. The item is then
+    // never sent, and would keep the error's text in memory for ever.
     if (context.alone) item.failure = undefined;
     if (permit) {
       this.hurry();
     } else if (report.needsPeriod && generation && generation === view.generation) {
+      // `period` has the calls since the last regular report. The cluster computes rates from them,
+      // and can ask for that report after `everyCalls` calls.
       const { period } = outcomes;
       period.add(kind, failure, wasSlow);
       period.began = Math.min(period.began, now);

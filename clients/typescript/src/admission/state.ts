@@ -35,20 +35,8 @@
  *   *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
  *   without a quorum, and can be out of date. The client obeys it only if it finds no node with a
  *   quorum.
- * - A *run* is a sequence of consecutive failures of this client. If the policy counts some kind of
- *   failure separately, that kind has a run of its own.
- * - The *own breaker* is a simulated breaker that sees only this client's calls, and rejects none.
- *   It says how soon the offline breaker probes again, after an *inherited* opening. That is one
- *   which the offline breaker's own count of failures has not caused.
- * - *Advice* is the time to retry that a call gets if it is rejected after the open period has
- *   ended. That time grows while callers keep returning.
  * - A client is *offline* when it has had no working cluster for some time, by default 3 s. A
  *   single circuit is also offline when its requests for permits have had no answer for that time.
- * - *Shedding* is how an adaptive circuit rejects calls without opening. It admits only a fraction
- *   of the calls, or sets a *limit* on how many run at a time.
- * - A *ramp* is a time after the circuit has closed, in which it admits a rising fraction of the
- *   calls.
- * - The *feed* is the background task that fetches this circuit's views from a node.
  * - A client is *alone* if it has no cluster to report to. Either the program has closed it, or it
  *   is *standalone*, which means that it was set up without a cluster.
  */
@@ -65,7 +53,7 @@ import { Probes } from "./probes.js";
 import { Rejections } from "./rejection-log.js";
 import { Reporting, type Shedding, type View } from "./view.js";
 
-/** The feed, as far as this module needs to know it. */
+/** The *feed*, the background task that fetches this circuit's views from a node. */
 export interface ViewSource {
   /** When the circuit begins to decide offline. Infinite while a node answers. */
   readonly offlineAt: number;
@@ -86,7 +74,10 @@ export interface ViewSearch {
   expectsMode(): boolean;
 }
 
-/** A run. `began` is the time of its first failure. */
+/**
+ * A *run* is a sequence of consecutive failures of this client. `began` is the time of its first
+ * failure.
+ */
 export interface Run {
   readonly began: number;
   failures: number;
@@ -110,11 +101,19 @@ export class CircuitState {
   readonly heard = new HeardMode();
   /** The offline breaker, while it decides. `offlineBreaker` brings this field up to date. */
   breaker: OfflineBreaker | undefined;
+  /**
+   * A simulated breaker that sees only this client's calls, and rejects none. It says how soon the
+   * offline breaker probes if something other than its own count of failures has opened it.
+   */
   readonly own = new OwnBreaker();
   /** When this circuit alone goes offline, because its requests for permits get no answer. */
   unansweredAt = Infinity;
   /** Tracks this process's probes with a permit, in the current generation. */
   probes = new Probes();
+  /**
+   * Gives the time to retry to a call that is rejected after the open period has ended. That time
+   * grows while callers keep returning.
+   */
   readonly advice = new Advice();
   /**
    * Until when a consumer of a queue should pause after a rejection. While the offline breaker
@@ -163,6 +162,8 @@ export class CircuitState {
    * heard mode decides in place of the view.
    */
   get stop(): Shedding | undefined {
+    // A view has `shedding` while an adaptive circuit rejects a part of the calls without opening.
+    // `isDown` marks that as a stop.
     const { shedding } = this.view;
     return shedding?.isDown && !this.breaker && !this.heard.obeyed?.modeUntil ? shedding : undefined;
   }
@@ -190,11 +191,15 @@ export class CircuitState {
   /** Returns the offline breaker if it decides now. Creates or drops it as needed. */
   offlineBreaker(now: number): OfflineBreaker | undefined {
     const { view, hold, heard } = this;
+    // An offline client has found no node with a quorum, so a heard mode takes effect.
     if (heard.isKnown && this.isOffline(now)) heard.obey();
     const hadMode = view.modeUntil > 0 || !!heard.obeyed?.modeUntil;
     // The view's mode keeps the offline breaker from deciding until the mode ends. But if the
     // client obeys a newer heard view, that view can have lifted the mode.
     const offline = (this.isCutOff(now) && now >= view.modeUntil) || (heard.obeyed && view.modeUntil > 0);
+    // `forcing` is set while the client obeys a heard mode, which ends the hold and the breaker.
+    // Without one, the breaker decides if the circuit is offline, if the cluster does not have it
+    // (`missing`), during a suspension, or if a hold can no longer get its answer in time.
     if (heard.forcing(now)) {
       if (this.breaker ?? hold) this.followView();
     } else if (!(
@@ -206,7 +211,8 @@ export class CircuitState {
       this.breaker = undefined;
     } else if (!this.breaker) {
       // A new breaker begins open if a hold has begun, or if the last view says open ("none") or
-      // half-open ("ask") without a mode. Otherwise it begins closed.
+      // half-open ("ask") without a mode. `inherit` opens it until the given time. Otherwise it
+      // begins closed.
       this.breaker = new OfflineBreaker(this.advice);
       if (hold) {
         this.breaker.inherit(hold.reason, this.own.retryAt(view.offline, Math.min(now, hold.until)));
@@ -230,6 +236,7 @@ export class CircuitState {
       this.announced = shown;
       this.awaitExpiry(now);
     }
+    // `why` is set while the log takes the circuit to be rejecting calls. Tell it when that ends.
     if (rejections.why && this.admitsAll(state, now)) this.context.rejectionLog.note(rejections, undefined);
     return state;
   }
@@ -285,7 +292,7 @@ export class CircuitState {
     this.probes = this.probes.nextGeneration();
   }
 
-  /** The cluster has closed the circuit. */
+  /** Forgets this client's failures and probes, because the cluster has closed the circuit. */
   onClosed(): void {
     this.own.close();
     this.probes = new Probes();
@@ -293,21 +300,26 @@ export class CircuitState {
 
   /** Begins a suspension, unless this one was obeyed before. */
   suspend({ revision, reason, remaining_ms: remaining }: wire.Suspension, now: number): void {
+    // The revision, a position in the cluster's log of events, identifies the suspension.
     if (revision === this.lastSuspension) return;
     this.suspended = true;
     this.lastSuspension = revision;
+    // A suspension means that this client's own calls fail, so the simulated breaker opens too.
     this.own.open(this.view.offline, now);
     this.offlineBreaker(now)?.inherit(reason, now + (remaining ?? Infinity));
   }
 
   /** Forgets what identifies the old cluster's views, because another cluster has replaced it. */
   onNewCluster(): void {
+    // With an empty tag, a node sends the whole view. With revision 0, any view counts as newer.
     this.view.tag = "";
     this.view.revision = this.lastSuspension = 0;
   }
 
   private admitsAll(state: State, now: number): boolean {
     const view = this.heard.forcing(now) ?? this.view;
+    // A ramp is a time after the circuit has closed, in which it admits a rising fraction of the
+    // calls.
     if (!this.breaker) return view.admit === "all" && !this.hold && !view.shedding && now >= view.rampUntil;
     const choice = this.offlineChoice();
     return choice === "allow" || (choice === "local" && state === "closed");

@@ -23,8 +23,6 @@
  * - A *generation* is a number that the cluster raises with each change of the circuit's state. A
  *   call keeps the generation in which it was admitted. Only calls of the current generation can
  *   change the state.
- * - A *revision* is a position in the cluster's log of events. Of two views, the one with the
- *   higher revision is newer.
  * - A *mode* is an operator's order that overrules the policy, such as `forced_open`. A node has a
  *   *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
  *   without a quorum, and can be out of date. The client obeys it only if it finds no node with a
@@ -44,9 +42,6 @@
  * - A call is *sampled* if the client has chosen it at random for a report at once. A large fleet
  *   cannot report every call at once, so the cluster counts its consecutive failures only among the
  *   sampled calls.
- * - A *standalone* client is set up to work without any cluster, as in tests.
- * - A *stop* is an adaptive circuit's answer to an outage. The circuit stays closed, but admits
- *   only a trickle of calls.
  * - A *regular* report sends the waiting outcomes to the cluster, about once a second. An *early*
  *   report goes at once, because an outcome can change a decision.
  */
@@ -65,7 +60,9 @@ export interface Shedding {
   readonly share: number;
   /** Why the circuit sheds calls. */
   readonly explanation: string | undefined;
-  /** Whether a stop is in force. */
+  /**
+   * Whether the dependency is down. The circuit stays closed, but admits only a trickle of calls.
+   */
   readonly isDown: boolean;
   /** A rejected call is told to try again after about this time. */
   readonly retryAfter: number;
@@ -120,6 +117,8 @@ export class Reporting {
     this.share = report.share;
     this.failureFactor = Math.max(report.failure_factor ?? 1, 1);
     this.burst = report.burst_ms ?? 0;
+    // A node sends 0 or nothing for a threshold that is off. `wire.limit` turns that into
+    // `Infinity`.
     this.every = wire.limit(report.every_ms);
     this.everyCalls = wire.limit(report.every_calls);
     this.rates = report.rates ?? false;
@@ -179,6 +178,9 @@ export class ClassRules extends Map<string, { ignored: boolean; holdAfter: numbe
 export class View {
   /** Identifies the content, so that a node need not send an unchanged view again. */
   tag: string;
+  /**
+   * A position in the cluster's log of events. The view with the higher revision is the newer one.
+   */
   revision: number;
   readonly admit: "all" | "none" | "ask" | "missing";
   readonly missing: boolean;
@@ -260,10 +262,13 @@ export function rulesOf(
 ): Partial<wire.View> {
   const base = defaults ?? { failures: 5, open_ms: 60_000 };
   const rules = Object.entries(policy.classes?.rules ?? {});
-  // The options that are read from `further` need a cluster, so a standalone client ignores them.
+  // A standalone client is set up to work without any cluster, as in tests. It ignores the options
+  // that are read from `further`, because they need a cluster.
   const further = standalone ? {} : policy;
+  // The offline breaker has only one count, so the lower of these two thresholds opens it.
   const failures = [policy.max_attempts ?? base.failures, further.failure_count_threshold];
   let open = (policy.expiry ? policy.expiry.ms : base.open_ms) ?? Infinity;
+  // A progressive open period grows with each opening. The offline breaker uses its first length.
   if (further.expiry_strategy === "progressive") {
     open = Math.min(further.initial_expiry_ms ?? open, further.max_expiry_ms ?? Infinity);
   }
