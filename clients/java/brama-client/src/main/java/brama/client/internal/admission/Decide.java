@@ -51,10 +51,6 @@ import org.jspecify.annotations.Nullable;
  *       fail.
  *   <li>shedding: an adaptive circuit rejects a part of the calls without opening, because its
  *       dependency is overloaded or down.
- *   <li>limit: how many calls this client may run at a time while the dependency is overloaded.
- *   <li>ramp: a time after a circuit has closed, in which the part of the calls that it admits
- *       rises gradually to all.
- *   <li>standalone: the client is set to work without any cluster, as in tests.
  * </ul>
  *
  * <p>A ticket also has an <i>origin</i>, which names the state of the circuit that has admitted the
@@ -87,6 +83,8 @@ public final class Decide {
     if (gate.probes.includeCaller(now)) {
       return start(gate, caller, Origin.TOTALS, now);
     }
+    // The call is back from waiting for a probe as a sibling. Its next wait, as for a permit,
+    // counts from now.
     if (caller.waitsForProbe) {
       caller.waitsForProbe = false;
       caller.waitsSince = now;
@@ -116,6 +114,8 @@ public final class Decide {
 
     // 5. Open.
     if (view.admit == Admit.NONE) {
+      // The open period can be over before the half-open view arrives. `advice` then chooses the
+      // time to retry, which grows while callers keep returning.
       long retryAt = now < view.retryAt ? view.retryAt : gate.advice.retryAt(now);
       return reject(gate, caller, view.state, view.reason, retryAt, now);
     }
@@ -125,8 +125,9 @@ public final class Decide {
       return decideProbe(gate, caller, now);
     }
 
-    // 7. Shedding and limit. A call inside another call of this circuit can share that call's place
-    // under the limit, its slot. It then passes without a check.
+    // 7. Shedding and limit. The limit is how many calls this client may run at a time in an
+    // overload, and `gate.load` counts them. A call inside another call of this circuit can share
+    // that call's place under the limit, its slot. It then passes without a check.
     boolean sheds = view.json.has("shedding");
     if (sheds && caller.outer != null && caller.outer.sharesSlot()) {
       return start(gate, caller, gate.origin(), now);
@@ -135,7 +136,8 @@ public final class Decide {
       return rejectExcess(gate, caller, view, now);
     }
 
-    // 8. Ramp.
+    // 8. Ramp: a time after the circuit has closed, in which the part of the calls that it admits
+    // rises gradually to all.
     if (!sheds && !view.limited && !isInShare(view, now)) {
       return rejectExcess(gate, caller, view, now);
     }
@@ -153,6 +155,7 @@ public final class Decide {
   private static Rejection rejectExcess(Gate gate, Caller caller, View view, long now) {
     String reason = view.json.object("shedding").text("reason", "the circuit has just closed");
     Json rejection = view.json.object("rejection"); // Older nodes do not send it.
+    // The backlog gives each rejected call its own time to retry, so that they return one by one.
     long retryAt = gate.backlog.retryAt(rejection, now);
     return reject(gate, caller, view.state, rejection.text("reason", reason), retryAt, now);
   }
@@ -165,8 +168,12 @@ public final class Decide {
    * and the gate obeys it once a wait for a view has run out.
    */
   private static long awaitView(Gate gate, ViewSource feed, Caller caller, long now) {
+    // `freshAt` is 0 if the known view is current, and else the end of the wait for a new one.
     long freshAt = feed.need(now);
     boolean missing = gate.view.isMissing();
+    // An offline client does not wait, unless a node can still tell it an operator's order
+    // (`isAwaited`). Nor does a call wait if no node has a majority and such an order decides
+    // (`endsWaits`).
     if ((gate.isOffline(now) && !gate.heard.isAwaited(now))
         || gate.heard.endsWaits(now)
         || (!missing && freshAt == 0)) {
@@ -177,10 +184,12 @@ public final class Decide {
     // the wait, up to half of the call's time in all.
     long warmUp =
         Math.min(gate.context.uplink.warmUpSince(caller.askedAt, now), caller.deadline / 2 - wait);
+    // If the cluster does not have the circuit, `await` asks it to create the circuit.
     long until =
         Math.min(
             endOfWait(gate, caller, wait + warmUp),
             missing ? gate.registration.await(now) : freshAt);
+    // The node in use does not answer, so ask further nodes.
     if (feed.offlineAt() != NEVER && until >= caller.askedAt) {
       feed.searchNodes(Math.min(until - caller.askedAt, wait));
     }
@@ -214,6 +223,7 @@ public final class Decide {
     if (permit != null) {
       Ticket ticket = start(gate, caller, permit.origin(), now);
       ticket.permit = permit.id();
+      // A permit without an id admits the call as an ordinary one, and not as a probe.
       if (!ticket.permit.isEmpty()) {
         gate.probes.add(ticket, caller);
       }
@@ -245,6 +255,8 @@ public final class Decide {
       Gate gate, Caller caller, @Nullable String reason, long pausedUntil, long now) {
     long overdueAt = caller.askedAt + Math.min(Probes.TIMEOUT, caller.deadline / 4);
     long givesUpAt = caller.askedAt + (caller.deadline == NEVER ? LONGEST_WAIT : caller.deadline);
+    // `detain` says whether this call is a sibling that must wait, and `passOverdue` whether it is
+    // among the first 8. A call whose thread was interrupted does not wait.
     if (!caller.interrupted && gate.probes.detain(caller.askedAt, givesUpAt)) {
       if (now >= overdueAt && gate.probes.passOverdue(caller.askedAt)) {
         Ticket sibling = start(gate, caller, Origin.TOTALS, now);
@@ -256,6 +268,7 @@ public final class Decide {
         return await(gate, caller, now < overdueAt ? overdueAt : givesUpAt);
       }
     }
+    // If a probe is cancelled soon after this rejection, later siblings wait for their probe.
     gate.probes.onRejected(caller, now);
     return reject(
         gate,
@@ -291,6 +304,7 @@ public final class Decide {
     } else if (breaker.probe != null) {
       return decideWithoutPermit(gate, caller, breaker.reason, now, now);
     }
+    // This call becomes the breaker's probe. If it hangs, another call may probe at `retryAt`.
     Ticket ticket = start(gate, caller, Origin.TOTALS, now);
     breaker.probe = ticket;
     breaker.retryAt = now + Probes.TIMEOUT;
@@ -303,6 +317,7 @@ public final class Decide {
     var ticket = new Ticket(gate, caller.handle, origin, now, gate.view.slow);
     gate.load.begin(ticket, caller.timeout, caller.outer);
     ticket.waited = now - caller.askedAt;
+    // If the policy counts slow calls, `running` watches for the moment at which this one is slow.
     if (ticket.slow > 0) {
       gate.running.add(ticket);
     }
@@ -311,8 +326,8 @@ public final class Decide {
 
   /**
    * Returns how calls are decided without the cluster: by the offline breaker, or by allowing or
-   * rejecting all. The program chooses that. But a client that is suspended, standalone or closed
-   * always uses the breaker.
+   * rejecting all. The program chooses that. But a suspended client always uses the breaker. So
+   * does one that is <i>alone</i>: it is closed, or is set to work without any cluster.
    */
   static Unreachable offlineChoice(Gate gate) {
     GateContext context = gate.context;
@@ -355,6 +370,8 @@ public final class Decide {
   private static RejectionKind cause(Gate gate, State state) {
     RejectionKind ofState = state == State.HALF_OPEN ? RejectionKind.HALF_OPEN : RejectionKind.OPEN;
     if (gate.breaker != null) {
+      // A standalone client is set to work without any cluster, so its rejections do not say
+      // "offline".
       if (gate.context.status.standalone) {
         return ofState;
       }
@@ -373,9 +390,10 @@ public final class Decide {
     caller.explanation = caller.cause.explain(gate.view);
     gate.context.rejections.note(gate.rejections, caller.cause, caller.explanation, now);
     gate.recorder.countRejection();
+    // A consumer of a queue asks `readiness` when to try its next call. A rejection can delay that.
     gate.readiness.onRejected(retryAt, now);
-    // `gate.own` models the breaker that this process would have without Brama. It learns of the
-    // calls that were rejected because of failures.
+    // `gate.own` models the breaker that this process would have without Brama, to time the probes
+    // of the offline breaker. It learns of the calls that were rejected because of failures.
     if (caller.cause != RejectionKind.FORCED
         && caller.cause != RejectionKind.RAMP
         && caller.cause != RejectionKind.SHEDDING) {

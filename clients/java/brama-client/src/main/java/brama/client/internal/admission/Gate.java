@@ -96,6 +96,7 @@ public final class Gate {
   /** Creates the circuit in the cluster. */
   public final Registration registration = new Registration(this);
 
+  /** Keeps a permit until a call takes it. */
   public final Permits permits = new Permits(this);
 
   /** Says when a call should retry that is rejected after the open period has ended. */
@@ -104,7 +105,9 @@ public final class Gate {
   /** Says when a call should retry that an adaptive circuit rejects in an overload or outage. */
   final Backlog backlog = new Backlog();
 
+  /** Tracks the probes of this process, and the calls that wait for their end. */
   public final Probes probes = new Probes(this);
+
   public final Recorder recorder = new Recorder(this);
 
   /** The mode that nodes without a quorum have told. */
@@ -248,6 +251,8 @@ public final class Gate {
       change(
           () -> {
             permits.returnOldPermit(now);
+            // An alarm is a report that is sent before its time, because the calls of this process
+            // alone reach the policy's failure rate.
             recorder.ringAlarm(now);
           });
     }
@@ -314,6 +319,8 @@ public final class Gate {
 
   /** Takes the view of a node with a quorum, unless the gate has a newer one. */
   public void onView(Json message, boolean fromStream, long now) {
+    // `report` says which outcomes to report at once. Only a stream can ask for the next success,
+    // so the answer to a single request does not replace what a stream has said.
     if (message.has("report") && (fromStream || !streamed)) {
       report = Reporting.of(message.object("report"));
       streamed = fromStream;
@@ -324,12 +331,15 @@ public final class Gate {
       revision = message.integer("revision", 0);
       tag = message.text("tag", "");
       setView(message, now);
+      // This drops a mode that a node without a quorum has told, unless that mode is newer.
       heard.onView();
       // The cluster decides again, unless requests for permits still get no answer. The arrival of
       // a view does not show that those requests work.
       if (now < unansweredAt) {
         offlineCalls.onOnline();
       }
+      // "unregistered" says that somebody has deleted the circuit, so calls must not create it
+      // again.
       registration.onView(revision, message.is("unregistered"));
       // A suspension names its clients by the ids of their reports, the sessions. A new one that
       // names this client opens the offline breaker.
@@ -341,11 +351,14 @@ public final class Gate {
           breaker = new OfflineBreaker();
         }
         suspended = true;
+        // This client's own calls fail, so the model of its own breaker opens too. `inherit` opens
+        // the offline breaker for as long as the cluster says.
         own.open(view.offline, now);
         breaker.inherit(
             suspension.text("reason"), now + Clock.millis(suspension, "remaining_ms", NEVER));
       }
     }
+    // An error is the cluster's refusal to create the circuit.
     if (message.has("error")) {
       registration.onRefused(now);
     }
@@ -368,14 +381,19 @@ public final class Gate {
       permits.askAt =
           next.admit == Admit.ASK ? now + Clock.between(0, 1, context.pace.extraTime) : 0;
     }
+    // The circuit has closed, so the model of this process's own breaker closes too.
     if (isNew && next.admit == Admit.ALL) {
       own.close();
     }
+    // The advised time to retry grows only while the circuit stays half-open (`ASK`).
     if (isNew && next.admit != Admit.ASK) {
       advice.reset();
     }
     if (isNew) {
+      // Calls of the old generation must not count for a failure rate in the new one.
       recorder.forgetCalls();
+      // A call that began before now gets `TOTALS`, and so counts only in the statistics. But if
+      // the gate had no view then, the call gets `NO_VIEW`, and can still change the state.
       era = new Era(origin, now, origin().generation() < 0 ? Origin.NO_VIEW : Origin.TOTALS);
     }
     if (next.mode != view.mode && next.mode != Mode.NORMAL && !context.status.standalone) {
@@ -388,6 +406,7 @@ public final class Gate {
               + " for all processes. `brama mode` ends that");
     }
     view = next;
+    // In an overload, the view limits how many calls run at a time.
     load.follow(message.object("limit"), now);
     permits.returnOldPermit(now);
   }
@@ -403,6 +422,7 @@ public final class Gate {
     if (probes.onReported()) {
       permits.askAt = 0; // The cluster can permit another probe.
     }
+    // `sent` says that the failures of the hold were in the report that is answered now.
     if (hold != null && hold.sent) {
       endHold();
     }
@@ -416,6 +436,7 @@ public final class Gate {
     endHold();
     recorder.forgetCalls();
     if (breaker != null) {
+      // The window has the calls that count for the breaker's failure rate.
       breaker.window.clear();
     }
   }
@@ -428,6 +449,7 @@ public final class Gate {
     tag = "";
     revision = 0;
     lastSuspension = 0;
+    // The waiting outcomes count only in the new cluster's statistics, and change no state.
     recorder.outcomes.expire(NEVER);
     heard.forget();
     offlineCalls.forget();
@@ -440,6 +462,7 @@ public final class Gate {
    * It begins open after a hold, and otherwise in the state of the last view.
    */
   void chooseBreaker(long now) {
+    // If the client has found no quorum, a mode from a node without one takes effect now.
     heard.obey(now);
     boolean local =
         lacksCluster(now)
@@ -451,12 +474,15 @@ public final class Gate {
     }
     if (breaker == null) {
       breaker = new OfflineBreaker();
+      // `inherit` opens the breaker until the given time. After a hold, that is when a breaker of
+      // this process alone would probe. After a half-open view (`ASK`), it may probe at once.
       if (hold != null) {
         breaker.inherit(hold.reason, own.retryAt(view.offline, Math.min(now, hold.until)));
       } else if ((view.admit == Admit.NONE || view.admit == Admit.ASK) && view.modeUntil == 0) {
         breaker.inherit(view.reason, view.admit == Admit.NONE ? view.retryAt : now);
       }
     }
+    // This lets the next call probe, if the open time is over or the running probe hangs.
     breaker.advance(now);
   }
 
@@ -468,6 +494,8 @@ public final class Gate {
     chooseBreaker(now);
     ViewSource source = feed;
     OfflineBreaker local = breaker;
+    // The lane opens only if every call would be admitted. With the offline breaker, it opens only
+    // in a standalone client.
     boolean healthy =
         local != null
             ? context.status.standalone && local.state == State.CLOSED
@@ -479,6 +507,10 @@ public final class Gate {
                 && view.admittedShare(now) >= 1;
     Lane.Open open = lane.open;
     if (healthy) {
+      // The lane is valid for as long as the view is current. `share` is the fraction of successes
+      // that must take the lock nevertheless, because they can cause a report. While calls fail in
+      // a row (`runs`), the count of failures changes, so the lane keeps no description of the
+      // circuit.
       long until = source == null ? NEVER : source.freshUntil();
       double share = recorder.lockedShare();
       boolean fails = !recorder.runs.isEmpty();
@@ -488,6 +520,8 @@ public final class Gate {
     } else if (open != null) {
       lane.set(null);
     }
+    // Find the earliest time at which `tick` has work: an unused permit expires, a report of the
+    // failure rate is due, or an open time, a hold or a mode ends.
     long next = Math.min(permits.permitUntil(), recorder.alarmAt);
     if (local != null) {
       next = Math.min(next, local.retryAt);
@@ -507,6 +541,7 @@ public final class Gate {
     if (dueAt != next) {
       dueAt = next;
     }
+    // `shared` says that the cluster decides, and not this process alone.
     if (announced.state() != (local == null ? view.state : local.state)
         || announced.shared() != (local == null && !context.status.isAlone())
         || announced.mode() != (local == null ? view.mode : Mode.NORMAL)) {
@@ -514,6 +549,9 @@ public final class Gate {
     }
   }
 
+  /**
+   * Resets what lasts for one outage: the growing time to retry, and the count of cancelled probes.
+   */
   private void onEntered(State state) {
     if (state != State.HALF_OPEN) {
       advice.reset();
@@ -537,6 +575,7 @@ public final class Gate {
             }
           });
     }
+    // A standalone client has no cluster that could send events to the program's subscriptions.
     if (context.status.standalone && before.state() != after.state()) {
       context.subscriptions.forEach(subscription -> subscription.offer(name, before, after));
     }

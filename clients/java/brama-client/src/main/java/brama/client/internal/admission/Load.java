@@ -162,9 +162,11 @@ public final class Load {
   private long advance(long now) {
     double rate = limit.number("rate", 0);
     double gained = rate * (double) Math.max(now - filledAt, 0) / Clock.SECOND;
+    // The bucket holds at most two tokens plus the gain of half a second, which bounds a burst.
     tokens = rate > 0 ? Math.min(2 + rate / 2, tokens + gained) : 1;
     filledAt = Math.max(now, filledAt);
     if (now - rotatedAt >= period) {
+      // If a whole further period has passed, the young cohort is too old to count as well.
       old = now - rotatedAt < 2 * period ? young : new Cohort(now - period);
       young = new Cohort(now);
       rotatedAt = now - (now - rotatedAt) % period;
@@ -181,6 +183,8 @@ public final class Load {
    */
   public void begin(Ticket ticket, long limitOfCall, @Nullable Ticket outer) {
     if (ticket.gate.report.load()) {
+      // The outer call lends its slot only until the circuit's state changes, or until too many
+      // calls inside it have failed.
       boolean isInner = outer != null && outer.sharesSlot();
       ticket.slotOwner = isInner ? outer : null;
       ticket.cohort = isInner ? SHARED_SLOT : young;
@@ -202,6 +206,7 @@ public final class Load {
     if (ticket.gate.report.load() && ticket.began >= old.since) {
       Cohort likely = ticket.began >= young.since ? young : old;
       Cohort other = ticket.began >= young.since ? old : young;
+      // `attach` takes one detached call from a cohort. If neither has one, the call frees no slot.
       ticket.cohort = likely.attach() ? likely : other.attach() ? other : null;
     }
     return ticket;
@@ -210,6 +215,7 @@ public final class Load {
   /** Frees the slot of a call, and notes the duration of a success or a timeout. */
   void end(Ticket ticket, Outcome outcome, @Nullable Cause failure) {
     if (ticket.cohort != null && !ticket.cohort.isShared()) {
+      // A slot is free again, so round the number of slots anew.
       if (ticket.gate.view.limited) {
         rounding = current().nextDouble();
       }

@@ -54,6 +54,11 @@ public final class Probes {
 
   private static final class Probe {
     final Ticket ticket;
+
+    /**
+     * Knows whether this probe's siblings wait, and whether a rejection is blamed for its
+     * cancellation.
+     */
     final Siblings.OfProbe siblings;
 
     /** When the probe is forgotten, even if it has not ended. */
@@ -83,6 +88,7 @@ public final class Probes {
    */
   private final List<Probe> current = new ArrayList<>();
 
+  /** Learns from cancelled probes whether the siblings of later probes must wait. */
   private final Siblings rule = new Siblings();
 
   /** When a call was last rejected because it could not be the probe. */
@@ -95,8 +101,11 @@ public final class Probes {
     this.gate = gate;
   }
 
+  /** Remembers a call that was admitted as a probe. */
   void add(Ticket ticket, Caller caller) {
     var probe = new Probe(ticket, rule.onProbe(outage(), caller.hasWaitedForProbe));
+    // The caller's timeout has run during the wait for the permit, and can cancel the probe that
+    // much sooner. So that wait shortens the time in which a rejection is blamed.
     probe.siblings.onPermit(ticket.began - caller.askedAt);
     // A call that was rejected while this probe waited for its permit is a sibling too.
     if (rejectedAt >= caller.askedAt) {
@@ -109,7 +118,10 @@ public final class Probes {
 
   /** Returns whether a call on this thread belongs to a probe, and so needs no permit. */
   boolean includeCaller(long now) {
+    // First forget the probes that have hung for too long, or belong to an earlier half-open
+    // period.
     current.removeIf(probe -> now >= probe.keptUntil || !period().equals(probe.ticket.period));
+    // `Scope` knows which guarded calls surround the code on this thread.
     return Scope.isInsideProbe(gate)
         || (wide
             && current.stream()
@@ -185,6 +197,9 @@ public final class Probes {
     }
   }
 
+  /**
+   * Notes that the circuit has closed, so that the cancellations of this outage no longer add up.
+   */
   void onClosed() {
     rule.onClosed();
   }
@@ -210,6 +225,8 @@ public final class Probes {
       if (ticket.cancelled) {
         probe.siblings.onProbeCancelled(now);
       } else if (outcome != Outcome.IGNORED) {
+        // The probe has shown a result. If its siblings have waited as an experiment and it has
+        // succeeded, the siblings of later probes wait too.
         probe.siblings.onProbeCounted(outcome == Outcome.SUCCESS);
       }
     }

@@ -113,7 +113,9 @@ public final class Readiness {
    */
   private long awaitedUntil;
 
+  /** What the circuit was like when the backoff began, or null without a backoff. */
   private @Nullable Cause cause;
+
   private long backoffEnd;
 
   /** The stage at the time when the listeners were last told. */
@@ -163,6 +165,7 @@ public final class Readiness {
     } else if (gate.breaker != null || gate.lane.open != null) {
       return Stage.READY;
     }
+    // The view of an open circuit admits `NONE`, and `down` marks a stop.
     boolean tries = view.admit == Admit.NONE ? now >= view.retryAt : view.down;
     return tries ? Stage.TRYING : Stage.READY;
   }
@@ -180,6 +183,7 @@ public final class Readiness {
    * this method must run again, because the stage can then change without any other event.
    */
   long publish(long now) {
+    // Forget a backoff whose cause has ended. It must not apply again if the same cause comes back.
     if (cause != null && (now >= backoffEnd || !cause.equals(currentCause()))) {
       cause = null;
     }
@@ -221,16 +225,23 @@ public final class Readiness {
 
   /** Returns whether a call would now wait for a view, instead of being decided at once. */
   private boolean wouldAwaitView(long now) {
+    // The feed fetches views. Without one, or while the client is offline, no call waits. The
+    // exception is that a node without a majority can still tell a mode (`isAwaited`). No call
+    // waits either if such a mode already decides (`endsWaits`).
     ViewSource feed = gate.feed;
     if (feed == null
         || (gate.isOffline(now) && !gate.heard.isAwaited(now))
         || gate.heard.endsWaits(now)) {
       return false;
     }
+    // A view is missing while the cluster does not have the circuit. A call then waits for the
+    // registration, which creates the circuit.
     return gate.view.isMissing() ? gate.registration.wouldAwait(now) : now < feed.awaitUntil();
   }
 
   private long pauseOf(OfflineBreaker breaker, long now) {
+    // The program can choose to reject or allow all calls without the cluster, in place of the
+    // breaker.
     Unreachable choice = Decide.offlineChoice(gate);
     if (choice == Unreachable.REJECT) {
       return Decide.RETRY_OFFLINE;
@@ -241,12 +252,14 @@ public final class Readiness {
   }
 
   private long pauseOf(View view, long now) {
+    // A hold usually ends within milliseconds, and calls wait for its end by themselves.
     if (gate.hold != null) {
       return 0;
     } else if (view.admit == Admit.NONE) {
       long end = view.mode == Mode.FORCED_OPEN ? view.modeUntil : view.retryAt;
       return now < end ? restUntil(end, now) : SHORTEST;
     }
+    // A half-open circuit (`ASK`) and a stop (`down`) admit a few calls, so the backoff applies.
     return view.admit == Admit.ASK || view.down ? UNKNOWN : 0;
   }
 

@@ -47,7 +47,8 @@ import org.jspecify.annotations.Nullable;
  *
  * <ul>
  *   <li>view: the message in which a node of the cluster tells this client whether to admit the
- *       calls of a circuit, and when to report them.
+ *       calls of a circuit, and when to report them. {@code gate.report} has its rules for reports,
+ *       and {@code view.offline} its rules for the offline breaker.
  *   <li>ticket: the object that stands for an admitted call until the call ends.
  *   <li>generation: a number that the cluster raises each time a circuit changes its state, or
  *       begins to reject nearly all calls because its dependency is down. Only calls that were
@@ -68,9 +69,6 @@ import org.jspecify.annotations.Nullable;
  *       without a lock. It is <i>open</i> while calls may use it.
  *   <li>class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
  *       class.
- *   <li>slow call: a call that runs for longer than a time that the policy sets. It counts as slow
- *       at that moment, even if it never ends.
- *   <li>standalone: the client is set to work without any cluster, as in tests.
  * </ul>
  *
  * <p>See "When to report" in docs/internals/protocol.md.
@@ -156,12 +154,15 @@ public final class Recorder {
   double lockedShare() {
     Reporting report = gate.report;
     RateWindow window = gate.breaker == null ? ownRate : gate.breaker.window;
+    // `everyCalls` is set if the node wants a report after a number of calls. `isHigh` says that so
+    // many calls have failed that even a success can complete the rule for the failure rate.
     if (reportNextSuccess
         || !runs.isEmpty()
         || report.everyCalls() < Long.MAX_VALUE
         || window.isHigh(gate.view.offline)) {
       return 1;
     }
+    // The view states the fraction to sample, and the node caps it for the whole client.
     return Math.max(Math.min(report.share(), gate.context.pace.maxShare), 0);
   }
 
@@ -173,12 +174,15 @@ public final class Recorder {
       // present time would make successes from before a long stall look new.
       long time = Math.max(Math.min(gate.context.stalls.tickedAt, Clock.read()), recoveredAt);
       outcomes.expire(oldBefore(time));
+      // `offlineCalls` counts successes after an offline probe, to tell the cluster of the
+      // recovery.
       gate.offlineCalls.addSuccesses(count);
       countResult(new Calls(gate.lane.origin, "", false, count), null, 1, time);
     }
   }
 
   void countRejection() {
+    // `old` is the item for outcomes that count only in the totals.
     outcomes.old().summary.rejected++;
     dropIfClosed(1);
   }
@@ -190,7 +194,10 @@ public final class Recorder {
     }
   }
 
-  /** Counts a running call as slow, unless it has ended or was counted as slow before. */
+  /**
+   * Counts a running call as <i>slow</i>, because it has run for longer than the policy allows. It
+   * does nothing if the call has ended, or was counted as slow before.
+   */
   public void onSlow(Ticket ticket, long now) {
     if (!(ticket.probe && wasInterrupted(ticket)) && ticket.becomeSlow()) {
       countSlow(ticket, now);
@@ -214,6 +221,8 @@ public final class Recorder {
       double draw,
       long now) {
     if (ticket.probe) {
+      // Other calls can be waiting for this probe. If its end is reported, they wait for the answer
+      // too.
       gate.probes.onEnd(ticket, outcome, !ticket.permit.isEmpty() && !countedSlow, now);
     }
     // A probe is spoilt if the process had a long stall while it ran. It is then ignored.
@@ -222,6 +231,7 @@ public final class Recorder {
     if (wasSlow && !countedSlow) {
       countSlow(ticket, now);
     }
+    // Outcomes that have waited too long now count only in the totals.
     outcomes.expire(oldBefore(now));
     Calls call = callOf(ticket, wasSlow);
     OfflineBreaker breaker = gate.breaker;
@@ -230,6 +240,7 @@ public final class Recorder {
         || outcome == Outcome.IGNORED
         || (failure != null && ignores(ticket, failure, now))) {
       if (breaker != null && isLocalProbe) {
+        // An ignored probe has shown nothing, so the next call may probe.
         breaker.freeSlot();
       }
       if (!wasSlow) {
@@ -237,6 +248,8 @@ public final class Recorder {
       }
       return Outcome.IGNORED;
     }
+    // `onFailed` tells the call inside which this one ran, if any. `offlineCalls` remembers what
+    // calls have shown without the cluster, to report a recovery later.
     if (failure != null) {
       ticket.onFailed(now);
       gate.offlineCalls.onFailure(now);
@@ -249,11 +262,15 @@ public final class Recorder {
     }
     if (breaker != null && isLocalProbe && failure != null) {
       View.Rules rules = gate.view.offline;
+      // An `inherited` opening was not caused by the breaker's own count of failures, but for
+      // example by the cluster. A whole further open time can then be far too long. So the breaker
+      // probes when `gate.own` would, the model of a breaker that sees only this process's calls.
       long until = breaker.inherited ? gate.own.retryAt(rules, now) : now + rules.open();
       breaker.open(failure.reason(), until);
     } else if (breaker != null && failure == null && breaker.period.equals(ticket.period)) {
-      // A probe that hangs is replaced by another one after 30 s. If the first one succeeds after
-      // all, it still closes the breaker.
+      // Equal markers in `period` mean that the call is a probe of this half-open period. A probe
+      // that hangs is replaced by another one after 30 s. If the first one succeeds after all, it
+      // still closes the breaker.
       breaker.close();
       runs.clear();
       gate.suspended = false;
@@ -266,6 +283,7 @@ public final class Recorder {
   public long oldBefore(long now) {
     long interval = Math.min(gate.context.reportInterval(), gate.report.every());
     long age = Math.max(gate.view.offline.window(), 2 * interval);
+    // `resumedAt` is the end of the last stall of 3 s or more.
     return Math.max(Math.max(recoveredAt, gate.context.stalls.resumedAt), now - age);
   }
 
@@ -276,6 +294,8 @@ public final class Recorder {
   public List<Taken> take(boolean regular, long now) {
     requests = 0;
     outcomes.expire(oldBefore(now));
+    // The failures of a hold and the ended probes leave with this report. Its answer ends the hold,
+    // and the wait of other calls for those probes.
     if (gate.hold != null) {
       gate.hold.sent = true;
     }
@@ -290,6 +310,7 @@ public final class Recorder {
 
   /** Forgets the calls so far, so that they count for no rate. */
   void forgetCalls() {
+    // `period` has the calls since the last regular report.
     outcomes.period = new Item();
     ownRate.clear();
     quietUntil = 0;
@@ -314,7 +335,8 @@ public final class Recorder {
 
   /**
    * Returns whether the process had a <i>long stall</i>, of 3 s or more, during the call. Such a
-   * call says nothing about the dependency. A standalone client does not apply this rule.
+   * call says nothing about the dependency. A <i>standalone</i> client, which is set to work
+   * without any cluster, does not apply this rule.
    */
   private boolean wasInterrupted(Ticket ticket) {
     return !gate.context.status.standalone && ticket.began < gate.context.stalls.resumedAt;
@@ -358,10 +380,14 @@ public final class Recorder {
     boolean sampled = !report.samples() || !calls.permit.isEmpty() || draw < share;
     Item item = record(calls, kind, failure, now);
     item.sampled.add(kind, sampled ? calls.count : 0, "");
+    // The dependency has said when to retry, and the cluster wants that at once. An item states
+    // only its last failure's time, so `complete` keeps later outcomes out of this one.
     if (failure != null && failure.retryAfter() != null && report.retryAfter()) {
       item.complete = true;
       hurry(false, false);
     }
+    // `gate.own` models a breaker that sees only this process's calls, and rejects none. It times
+    // the probes of the offline breaker, and a success resets it.
     if (failure == null) {
       gate.own.close();
     } else {
@@ -373,6 +399,8 @@ public final class Recorder {
     if (!calls.permit.isEmpty() || !(current || calls.origin.generation() < 0)) {
       return;
     }
+    // Report at once if the node wants this outcome. A call that is only sampled gets a report that
+    // a busy node may delay.
     if (failure == null ? reportNextSuccess : report.failures()) {
       hurry(false, false);
     } else if (sampled && report.samples()) {
@@ -382,9 +410,13 @@ public final class Recorder {
       reportNextSuccess = false;
       runs.clear();
     } else {
+      // The cluster must learn at once when the failures end. With sampling, the sampled successes
+      // tell it that.
       reportNextSuccess |= report.failures() && !report.samples();
       extendRun(item, failure, sampled, now);
     }
+    // The rest is for a policy with a failure rate. Each `add` returns whether that rate is
+    // reached.
     View.Rules rules = gate.view.offline;
     if (rules.rate() == 0) {
       return;
@@ -418,6 +450,8 @@ public final class Recorder {
     Run run = runs.computeIfAbsent(item.rule, rule -> new Run());
     run.began = run.failures++ == 0 ? now : run.began;
     run.unsampled += sampled ? 0 : 1;
+    // A rule for a class has its own length of a run, `holdAfter`. Other failures have one length
+    // for the offline breaker, and one for a hold.
     View.ClassRule rule = view.classes.get(item.rule);
     long limit =
         rule != null
@@ -436,6 +470,8 @@ public final class Recorder {
         runs.clear();
       } else {
         gate.hold = new Hold(now + settings.acquireTimeout, failure.reason());
+        // The model opens too. If the offline breaker takes over from this hold, the model says
+        // when it probes.
         gate.own.open(view.offline, now);
       }
     }
@@ -448,6 +484,7 @@ public final class Recorder {
   private Item record(Calls calls, Kind kind, @Nullable Cause failure, long now) {
     GateContext context = gate.context;
     Reporting report = gate.report;
+    // The generations of a cluster that another one has replaced mean nothing to the new one.
     String cluster = calls.origin.cluster();
     long generation =
         cluster.isEmpty() || cluster.equals(context.clusterId) ? calls.origin.generation() : 0;
@@ -459,6 +496,7 @@ public final class Recorder {
             || (generation > 0
                 && generation < gate.view.generation
                 && (failure == null || failure.retryAfter() == null));
+    // A client is alone if it is closed, or has no cluster at all. Its outcomes are never reported.
     Item item =
         context.status.isAlone() || (late && calls.permit.isEmpty())
             ? outcomes.old()
@@ -475,6 +513,8 @@ public final class Recorder {
     } else if ((report.rates() || report.everyCalls() < Long.MAX_VALUE)
         && generation > 0
         && generation == gate.view.generation) {
+      // `period` has the calls since the last regular report, from which the cluster computes
+      // rates.
       Item period = outcomes.period;
       period.add(kind, calls.count, null, calls.wasSlow);
       period.began = Math.min(period.began, now);

@@ -109,6 +109,7 @@ public final class Registration {
   /** The earliest time for the next registration, after a refusal. */
   private long retryAt;
 
+  /** Whether the cluster has said that somebody has unregistered the circuit. */
   private boolean unregistered;
 
   /** Whether the previous view said that the circuit is missing. */
@@ -127,6 +128,7 @@ public final class Registration {
    * The client then keeps the gate, even if the circuit is idle. Needs no lock.
    */
   public boolean hasOnlyCopy() {
+    // A client is alone if it is standalone or closed, so that it can send nothing.
     return policy != null
         && (gate.context.status.isAlone() || gate.view.isMissing() || (follows && !hasFollowed));
   }
@@ -153,9 +155,12 @@ public final class Registration {
       if (context.status.standalone) {
         warnOfIgnoredOptions();
       } else if (!unregistered) {
+        // `uplink` sends the registration in the background.
         context.uplink.register(gate);
       }
     }
+    // The client has never seen the circuit exist, so register it, and let calls wait for the
+    // answer.
     if (seen == 0 && !context.status.isAlone()) {
       request(now);
     }
@@ -238,6 +243,7 @@ public final class Registration {
   /** Notes that the cluster has answered the request that {@code sent} follows the deployment. */
   public void onFollowed(Json sent) {
     hasFollowed = hasFollowed || sent.equals(policy());
+    // The note "refused" says that a policy did not apply. The next one then counts as the first.
     if (firstFollowed == null || noted.contains("refused")) {
       firstFollowed = sent;
     } else if (!sent.equals(firstFollowed)) {
@@ -269,6 +275,8 @@ public final class Registration {
   }
 
   private void warnOfIgnoredOptions() {
+    // Name each option as the program knows it, without the unit. A window of time works without a
+    // cluster, but one of calls does not. The values false and "fixed" turn nothing on.
     for (var option : policy().map().entrySet()) {
       String name = option.getKey().replaceFirst("_ms$", "");
       name =

@@ -159,6 +159,7 @@ public final class Ticket implements Call {
    * always shares its slot.
    */
   boolean sharesSlot() {
+    // `down` marks a stop.
     boolean works =
         gate.view.down
             ? innerFailures == 0 && gate.strayFailedAt < began
@@ -230,6 +231,7 @@ public final class Ticket implements Call {
 
   @Override
   public Outcome succeedWith(@Nullable Object result) {
+    // A result can hide a failure, as unfinished work can. The client then logs a warning.
     noteIfUnseen(result, Results.of(result));
     return succeed();
   }
@@ -242,6 +244,8 @@ public final class Ticket implements Call {
   @Override
   public Outcome fail(Throwable error) {
     Throwable cause = Throwables.unwrap(error);
+    // A probe that its own circuit has rejected from inside says nothing about the dependency, so
+    // `endWith` ignores it. Otherwise the classifier describes the error for the report.
     return isRejectedInside(cause)
         ? endWith(cause)
         : end(
@@ -251,10 +255,13 @@ public final class Ticket implements Call {
   @Override
   public Outcome failUnlessLocal(Throwable error) {
     FailureKind kind = kindOf(error);
+    // Some programs cancel a group of calls when one is rejected. If the rejection of a sibling has
+    // cancelled this probe, that is no failure of the dependency.
     boolean bySibling =
         probe
             && kind == FailureKind.CANCELLED
             && gate.get(() -> gate.probes.onCancelled(this, Clock.read()));
+    // `CALLER` is a mistake of the caller, trouble in its process, or a rejection by a circuit.
     return kind == FailureKind.CALLER || bySibling ? endWith(error) : fail(error);
   }
 
@@ -283,12 +290,16 @@ public final class Ticket implements Call {
       gate.probes.widen();
     }
     cancelled = true;
+    // A cancelled call is ignored, unless it has run for the program's drop limit. `dropped` then
+    // makes it a timeout.
     Cause failure = handle.classifier().dropped(duration(Clock.read()));
     return end(failure == null ? Outcome.IGNORED : Outcome.FAILURE, failure);
   }
 
   @Override
   public void forget() {
+    // An adapter gives up the ticket, and later tells the call's end as a past call. A probe must
+    // still end, so that another call can probe.
     if (probe) {
       cancelled = true;
       ignore();
@@ -300,6 +311,8 @@ public final class Ticket implements Call {
 
   @Override
   public void detach() {
+    // As in `forget`, but the call keeps its slot until the adapter tells its end as a past call.
+    // Inner calls on this thread can still find it.
     if (cohort != null && isRunning()) {
       Scope.onDetach(this);
       if (!cohort.isShared()) {
@@ -315,6 +328,8 @@ public final class Ticket implements Call {
     if (kind != Results.HTTP) {
       noteIfUnseen(result, kind);
     }
+    // The classifier applies the program's rules to the result. `load` is true for an adaptive
+    // circuit.
     Cause failure = handle.classifier().failureOf(result, kind, gate.report.load());
     end(failure == null ? Outcome.SUCCESS : Outcome.FAILURE, failure);
   }
@@ -343,6 +358,7 @@ public final class Ticket implements Call {
     } else if (classifier.ignores(error)) {
       return ignore();
     }
+    // The program can declare that an error counts as a success.
     return classifier.accepts(error)
         ? succeed()
         : end(Outcome.FAILURE, classifier.describe(error, kind, gate.view));
@@ -391,6 +407,8 @@ public final class Ticket implements Call {
         lane != null && lane.share() == 0 && outcome == Outcome.SUCCESS
             ? 1
             : ThreadLocalRandom.current().nextDouble();
+    // `takes` says that the call has the lane's origin, and is not chosen for a report at once.
+    // `resumedAt` is the end of the last stall of 3 s or more, and an earlier call takes the lock.
     if (outcome == Outcome.SUCCESS
         && was == RUNNING
         && !probe
@@ -413,6 +431,8 @@ public final class Ticket implements Call {
     if (outcome == Outcome.SUCCESS) {
       gate.succeededAt = now;
     }
+    // The report has the call's duration only for an adaptive circuit, whose node asks for the
+    // `load`.
     Cause reported =
         failure == null
             ? null

@@ -129,6 +129,7 @@ public final class Outcomes {
       if (kind == Kind.SUCCESSES || kind == Kind.FAILURES) {
         results.add(kind, count, errorClass);
       }
+      // An item counts only a limited number of classes, and facts may name only one of those.
       if (cause != null && cause.facts() != null) {
         facts.add(results.hasClass(errorClass) ? errorClass : "", cause.facts(), count);
       }
@@ -153,6 +154,8 @@ public final class Outcomes {
       if (hasSlow || (period != null && period.hasSlow)) {
         json.put("results", results.encode(period == null ? null : period.results, report.order()));
       }
+      // "consecutive" has the calls among which the cluster counts failures in a row. It is needed
+      // if the node asks for sampling, or if some call was not sampled.
       if (generation != 0 && (report.samples() || sampled.calls() != results.calls())) {
         json.put("consecutive", sampled.summary());
       }
@@ -163,6 +166,7 @@ public final class Outcomes {
       }
       json.put("facts", facts.encode());
       json.put("permit_id", permit.isEmpty() ? null : permit);
+      // The generation is negative for calls that were admitted before the client knew one.
       return json.put("generation", generation < 0 ? null : generation);
     }
   }
@@ -254,6 +258,7 @@ public final class Outcomes {
    */
   public List<Taken> take(Reporting report, long generation, boolean regular) {
     var all = new ArrayList<Item>();
+    // Only some of the items with old outcomes go at a time, which bounds the size of a report.
     while (!totals.isEmpty() && all.size() < MAX_ITEMS / 4) {
       all.add(totals.removeFirst());
     }
@@ -273,6 +278,8 @@ public final class Outcomes {
     }
     var taken = new ArrayList<Taken>();
     for (Item item : all) {
+      // If the node asks for rates, each item that can change the state gets the field `sample`.
+      // All but the carrier get it empty, so that no call counts twice for the rate.
       Item calls =
           !report.rates() || item.generation <= 0 ? null : item == carrier ? sample : new Item();
       taken.add(new Taken(item.encode(report, calls), item.began, item.summary.size()));

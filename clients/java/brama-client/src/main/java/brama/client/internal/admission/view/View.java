@@ -293,6 +293,7 @@ public final class View implements ClassRules {
    */
   public String ruleFor(Cause failure) {
     String rule = ruleOf(failure.errorClass());
+    // The facts are what the client has read from the error, such as a status or a code.
     Facts facts = failure.facts();
     if (!rule.isEmpty() || facts == null) {
       return rule;
@@ -317,6 +318,7 @@ public final class View implements ClassRules {
     if (shedShare >= 0) {
       return shedShare;
     }
+    // A ramp admits the fraction of its time that has passed, but at least the fraction "min".
     return now >= rampUntil() || rampTime == 0
         ? 1
         : Math.max(
@@ -331,9 +333,12 @@ public final class View implements ClassRules {
     long failures = policy.integer("max_attempts", limit(base, "failures"));
     long open = Clock.millis(base, "open_ms", NEVER);
     open = policy.has("expiry") ? Clock.millis(policy.object("expiry"), "ms", NEVER) : open;
+    // A progressive open period grows with each opening. The offline breaker uses its first length.
     if (further.text("expiry_strategy", "").equals("progressive")) {
       open = Clock.millis(further, "initial_expiry_ms", open);
     }
+    // The breaker has only one count, so the lower of the two thresholds opens it. A window of the
+    // last N calls never has more than N, so the rate needs no more calls than that.
     return new Rules(
         Math.min(failures, limit(further, "failure_count_threshold")),
         policy.number("failure_rate_threshold", base.number("rate", 0)),
