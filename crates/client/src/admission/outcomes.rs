@@ -19,7 +19,7 @@
 //! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
 //!   a class, which ignores its failures or counts them separately.
 //! - The *facts* of a failure are what the client has read from its error, such as a status or a
-//! code. The cluster uses them to tell a wrong request, such as a 404, from an outage.
+//!   code. The cluster uses them to tell a wrong request, such as a 404, from an outage.
 //! - A large fleet cannot report every call at once. So each client chooses some calls at random,
 //!   and reports those *sampled* calls at once. Only sampled calls then count for the rule about
 //!   consecutive failures.

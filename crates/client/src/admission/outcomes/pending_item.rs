@@ -15,7 +15,7 @@
 //! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
 //!   a class, which ignores its failures or counts them separately.
 //! - The *facts* of a failure are what the client has read from its error, such as a status or a
-//! code. The cluster uses them to tell a wrong request, such as a 404, from an outage.
+//!   code. The cluster uses them to tell a wrong request, such as a 404, from an outage.
 //! - A call is *slow* from the moment at which it passes the policy's `slow_call_duration`, even if
 //!   it never ends.
 //! - A large fleet cannot report every call at once. So each client chooses some calls at random,

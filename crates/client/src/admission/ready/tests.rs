@@ -18,7 +18,7 @@
 //! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
 //!   cluster's permission for one probe.
 //! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
-//! enough to open the circuit. It is *overdue* if that answer has not come after 1 s.
+//!   enough to open the circuit. It is *overdue* if that answer has not come after 1 s.
 //!
 //! - The *offline breaker* is a circuit breaker in this process. It decides while the client is
 //!   *offline*, which means that it cannot reach a working cluster. It also decides during a
