@@ -22,6 +22,8 @@ const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 const LOCK_PAUSE: Duration = Duration::from_millis(50);
 /// The operating system caches the files, too.
 const CACHE_BYTES: u64 = 4 * 1024 * 1024;
+/// One collection frees up to 512 objects, and a write replaces only a few.
+const WRITES_PER_COLLECTION: usize = 16;
 
 pub(crate) struct SledStore {
     folder: PathBuf,
@@ -119,6 +121,7 @@ impl Drop for SledDatabase {
 
 impl Database for SledDatabase {
     fn append(&self, writes: Vec<Write>) -> Result<(), StoreError> {
+        let count = writes.len();
         let mut batch = sled::Batch::default();
         for (key, value) in writes {
             match value {
@@ -126,7 +129,11 @@ impl Database for SledDatabase {
                 None => batch.remove(key),
             }
         }
-        guarded(|| self.tree()?.apply_batch(batch))
+        guarded(|| {
+            self.tree()?.apply_batch(batch)?;
+            free_replaced_pages(count);
+            Ok(())
+        })
     }
 
     fn range(&self, from: &[u8], to: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), StoreError> {
@@ -144,6 +151,17 @@ impl Database for SledDatabase {
     }
 }
 
+/// Frees the pages that so many writes have replaced.
+///
+/// For each write, sled copies a page, and queues the old one in `crossbeam_epoch`. That crate
+/// frees a few pages after every 128 operations, but a whole batch counts as one operation. So the
+/// queue would grow by kilobytes for each write: by 1.5 GiB in a minute with 600,000 events.
+fn free_replaced_pages(writes: usize) {
+    for _ in 0..writes.div_ceil(WRITES_PER_COLLECTION) {
+        crossbeam_epoch::pin().flush();
+    }
+}
+
 /// Calls sled. A database that panicked is not used again: see [`History`](crate::History).
 fn guarded<T>(call: impl FnOnce() -> sled::Result<T>) -> Result<T, StoreError> {
     match catch_unwind(AssertUnwindSafe(call)) {
@@ -156,4 +174,30 @@ fn panic_message(panic: &(dyn Any + Send)) -> String {
     let message = panic.downcast_ref::<String>().map(String::as_str);
     let message = message.or_else(|| panic.downcast_ref::<&str>().copied());
     message.unwrap_or("no message").to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use super::*;
+
+    #[test]
+    fn large_batches_leave_no_backlog_of_replaced_pages() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let database = SledStore::new(folder.path()).open(Day::of(0)).expect("opened");
+        let write_batch = |batch: u32| {
+            let keys = (0..1000).map(|key| (1000 * batch + key).to_be_bytes().to_vec());
+            let writes = keys.map(|key| (key, Some(vec![0; 20])));
+            database.append(writes.collect()).expect("written");
+        };
+        (0..100).for_each(write_batch);
+
+        // The queue keeps its order. So this runs when the pages of those batches have been freed.
+        static IS_FREED: AtomicBool = AtomicBool::new(false);
+        crossbeam_epoch::pin().defer(|| IS_FREED.store(true, Ordering::SeqCst));
+        let further = (100..110).take_while(|_| !IS_FREED.load(Ordering::SeqCst));
+        further.for_each(write_batch);
+        assert!(IS_FREED.load(Ordering::SeqCst));
+    }
 }
