@@ -9,7 +9,6 @@ use super::entry_plan::is_within;
 use crate::policy::entries::{ExportQuery, Exported};
 use crate::policy::layers::Target;
 use crate::selector::Selector;
-use crate::types::ids::CircuitName;
 
 impl Machine {
     /// The cluster and the profiles, then circuits by name.
@@ -32,15 +31,15 @@ impl Machine {
             .map(|profile| Target::Profile(profile.name.clone()));
         let inherited: BTreeSet<_> = profiles.chain([Target::Cluster]).collect();
         let inherited = inherited.into_iter().filter(|_| query.after.is_none());
-        let circuits = self.circuit_targets(query.after.as_ref()).filter_map(export);
+        let circuits = self.circuit_targets(query).filter_map(export);
         inherited
             .filter_map(export)
             .chain(circuits.take(query.limit))
             .collect()
     }
 
-    /// The circuits that are registered, have an entry or have kept settings, by name.
-    fn circuit_targets<'a>(&'a self, after: Option<&'a CircuitName>) -> impl Iterator<Item = Target> + 'a {
+    /// The circuits that are registered, have an entry or have requested kept settings, by name.
+    fn circuit_targets<'a>(&'a self, query: &'a ExportQuery) -> impl Iterator<Item = Target> + 'a {
         static ALL: Selector = Selector {
             scope: None,
             identifier: None,
@@ -51,6 +50,7 @@ impl Machine {
             idle_ms: 0,
             removable: false,
         };
+        let after = query.after.as_ref();
         let start = after.map_or(Bound::Unbounded, |name| {
             Bound::Excluded(Target::Circuit(name.clone()))
         });
@@ -61,7 +61,8 @@ impl Machine {
         });
         let registered = self.circuits.selected_names(&ALL, after).map(|(name, _)| name);
         let (mut entries, mut registered) = (entries.peekable(), registered.peekable());
-        let mut kept = self.kept_settings(after).map(|(name, _)| name).peekable();
+        let kept = query.with_kept.then(|| self.kept_settings(after));
+        let mut kept = kept.into_iter().flatten().map(|(name, _)| name).peekable();
         std::iter::from_fn(move || {
             let next = *[entries.peek(), registered.peek(), kept.peek()]
                 .into_iter()

@@ -131,6 +131,8 @@ pub struct ExportQuery {
     pub scopes: Vec<Pattern>,
     /// Whether to include registered values. `None`: unless they follow a deployment.
     pub with_code: Option<bool>,
+    /// Whether to include removed circuits that have kept settings, but no entry.
+    pub with_kept: bool,
     /// Only circuits after this one.
     pub after: Option<CircuitName>,
     /// The largest number of circuits.

@@ -6938,6 +6938,10 @@ pub struct ExportPoliciesRequest {
     /// Default: linearizable.
     #[prost(message, optional, tag = "5")]
     pub consistency: ::core::option::Option<Consistency>,
+    /// Whether to include the circuits that the cleanup has removed, and whose settings are kept. A
+    /// response in TOML always includes them. Nodes before 0.13.0 ignore this field.
+    #[prost(bool, tag = "6")]
+    pub with_kept: bool,
 }
 /// `owner` of an entry is absent if the cluster has no such entry yet.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -89,6 +89,7 @@ pub(crate) async fn export(args: Export) -> CommandResult {
         owner: args.owner,
         scope: args.scope,
         with_code: args.with_code,
+        with_kept: true,
         ..Default::default()
     };
     let mut export = args.connection.call(request.clone()).await?;

@@ -41,6 +41,7 @@ impl Policies for Api {
             scope: message.scope.map(Name::new),
             scopes: own_scopes(),
             with_code: message.with_code,
+            with_kept: message.with_kept,
             after: pagination::decode_token(&message.page_token)?,
             // One more than the page has, to know whether there is a next page.
             limit: MAX_APPLIED + 1,

@@ -147,6 +147,8 @@ pub(super) async fn export<F: Future<Output = Result<Bytes, Problem>>>(
     call: impl Fn(Vec<u8>) -> F,
 ) -> Result<Response, Problem> {
     let mut request: v1::ExportPoliciesRequest = decode(message)?;
+    // The file is that of `brama export`.
+    request.with_kept = true;
     // All pages are in memory at once.
     let turn = Turn::wait().await?;
     let mut export: v1::ExportPoliciesResponse = decode(&call(request.encode_to_vec()).await?)?;
