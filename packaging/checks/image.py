@@ -82,7 +82,8 @@ def check_proxy(network: Network, image: Image) -> None:
     upstream = start(
         "upstream", "python3", "-m", "http.server", "8080", "-b", GATEWAY, "-d", f"{WORK}/upstream"
     )
-    container = Container(network, image, image.user, {"BRAMA_ENDPOINTS": "127.0.0.1:7401", "BRAMA_TIMEOUT": "5s"}, [])
+    variables = {"BRAMA_ENDPOINTS": "127.0.0.1:7401", "BRAMA_TIMEOUT": "5s"}
+    container = Container(network, image, image.user, variables, [])
     address = f"{container.host.address}:8401"
     flags = f"proxy files --listen {address} --allow-remote --upstream http://{GATEWAY}:8080 --timeout 30s"
     proxy = container.start("proxy", image.entrypoint + flags.split())
