@@ -9,7 +9,7 @@ use brama_outages::score::{Baseline, Score};
 
 const README: &str = include_str!("../../../README.md");
 /// As in the table.
-const SEEDS: u64 = 3;
+const SEEDS: u64 = 12;
 
 /// The good requests of a scenario in the table, in this column from its end.
 fn real_good(scenario: &Scenario, column: usize) -> f64 {
