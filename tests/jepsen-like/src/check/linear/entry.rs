@@ -420,11 +420,12 @@ impl<'a> Entries<'a> {
         // Each attempt at an acquire can take effect. All other operations take effect at most
         // once, however often they are sent.
         let is_acquire = matches!(input, Input::Acquire { .. });
+        let is_refused = matches!(&op.outcome, OpResult::Refused(reason) if reason != NOT_FOUND);
+        if is_acquire && !is_refused {
+            self.add_unanswered(op, &input, hint_mode, &observed, entries);
+        }
         match &op.outcome {
             OpResult::Ok(answer) => {
-                if is_acquire {
-                    self.add_unanswered(op, &input, hint_mode, &observed, entries);
-                }
                 let (output, position) = self.output(answer, &op.action, circuit);
                 entries.push(certain(input, output, position));
             }
@@ -432,7 +433,7 @@ impl<'a> Entries<'a> {
                 entries.push(certain(input, Output::Absent, Position::ANY));
             }
             OpResult::Refused(_) => {}
-            OpResult::Unknown(_) if is_read => {}
+            OpResult::Unknown(_) if is_read || is_acquire => {}
             OpResult::Unknown(_) => {
                 self.add_unanswered(op, &input, hint_mode, &observed, entries);
             }

@@ -19,7 +19,7 @@ use crate::check::effects::named_item;
 use crate::check::policies;
 use crate::check::{Evidence, label};
 use crate::circuits::CircuitIndex;
-use crate::history::{Action, Level, Op};
+use crate::history::{Action, Answer, Level, Op};
 use crate::ledger::SeenEvent;
 use crate::time::{Micros, of_timestamp};
 
@@ -148,19 +148,21 @@ impl<'a> EventHints<'a> {
             .collect()
     }
 
+    /// The grants that attempts of an acquire got without the client hearing of them. A node also
+    /// repeats an acquire whose outcome it does not know, so there can be more attempts than the
+    /// client has made.
     fn granted(&self, op: &Op, permit: &str) -> Vec<EffectHint> {
-        let doubtful = usize::try_from(op.doubtful).unwrap_or(usize::MAX);
-        match self.permits.get(permit).map(Vec::as_slice) {
-            None | Some([]) => Vec::new(),
-            // All attempts are unanswered, so each grant belongs to one of them.
-            Some(granted) if !op.is_ok() && granted.len() <= doubtful => {
-                granted.iter().map(|revision| EffectHint::At(*revision)).collect()
-            }
-            Some(granted @ [first, .., last]) => {
-                vec![EffectHint::Between(*first, *last); granted.len().min(doubtful)]
-            }
-            Some([only]) => vec![EffectHint::Between(*only, *only); doubtful.min(1)],
+        let granted = self.permits.get(permit).map_or(&[][..], Vec::as_slice);
+        let (Some(first), Some(last)) = (granted.first(), granted.last()) else {
+            return Vec::new();
+        };
+        if !matches!(op.answer(), Some(Answer::Admission { permit: Some(_), .. })) {
+            return granted.iter().map(|revision| EffectHint::At(*revision)).collect();
         }
+        // The answer accounts for one grant, unless it repeats the permit of an earlier attempt.
+        let doubtful = usize::try_from(op.doubtful).unwrap_or(usize::MAX);
+        let unheard = doubtful.clamp(granted.len() - 1, granted.len());
+        vec![EffectHint::Between(*first, *last); unheard]
     }
 
     /// The revisions at which the modes of a circuit ended because their time was over.
@@ -249,7 +251,7 @@ fn is_linearizable(action: &Action) -> bool {
 mod tests {
     use super::*;
     use crate::check::samples::{Sample, outcome};
-    use crate::history::{Answer, OpResult};
+    use crate::history::OpResult;
 
     #[test]
     fn answers_limit_the_time_of_each_revision() {
@@ -312,5 +314,8 @@ mod tests {
         assert_eq!(effects(0, 2, lost()), []);
         assert_eq!(effects(2, 1, granted()), [EffectHint::Between(1, 2)]);
         assert_eq!(effects(1, 0, granted()), []);
+        // The node has made a further attempt.
+        assert_eq!(effects(2, 0, granted()), [EffectHint::Between(1, 2)]);
+        assert_eq!(effects(2, 1, lost()), [EffectHint::At(1), EffectHint::At(2)]);
     }
 }

@@ -349,6 +349,48 @@ fn two_probes_where_one_is_allowed_are_refuted() {
 }
 
 #[test]
+fn a_node_can_repeat_an_acquire_whose_grant_it_has_not_heard_of() {
+    let history = |has_grant: bool, state, generation| {
+        let mut history = SequentialHistory::new();
+        let now = history.now;
+        history.open(at(now, opened(2)));
+        history.now += 1_000_000;
+        let began = history.now;
+        if has_grant {
+            history.sample.event(v1::Event {
+                r#type: EventType::ProbeGranted.into(),
+                permit_id: vec![0x0a],
+                ..Default::default()
+            });
+        }
+        let probing = ShownCircuit {
+            probes_in_flight: 1,
+            ..half_open(3)
+        };
+        history.read(at(began, probing));
+        history.report("F", counted(OPEN, 4, 1));
+        let action = Action::Acquire {
+            circuit: 0,
+            permit: "0a".into(),
+        };
+        let rejected = Answer::Admission {
+            admitted: false,
+            state,
+            generation,
+            permit: None,
+        };
+        history.op(action, OpResult::Ok(rejected));
+        history.during(began, history.now);
+        history
+    };
+    history(true, OPEN, 4).is_accepted();
+    // Only an event shows that there was another attempt.
+    history(false, OPEN, 4).is_refuted();
+    // While the permit is valid, each attempt with its id gets it.
+    history(true, HALF_OPEN, 3).is_refuted();
+}
+
+#[test]
 fn only_a_valid_permit_counts_as_a_probe() {
     let history = |permit| {
         let mut history = SequentialHistory::new();
