@@ -1,4 +1,4 @@
-//! Keeps the cached circuits up to date. It uses [`view_sync`] if the cluster sends views, and
+//! Keeps the cached circuits up to date. It uses [`watcher`] if the cluster sends views, and
 //! [`legacy`] for an older cluster. This file has what the two share.
 
 use std::sync::Arc;
