@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::support::{OneNode, eventually, run};
+use crate::support::{OneNode, eventually, http, run};
 
 fn report(node: &OneNode, name: &str, failures: &str) {
     run(&node.endpoints, &["register", name, "--expiry", "1h"]);
@@ -147,6 +147,13 @@ fn each_command_for_settings_knows_the_kept_ones() {
     eventually(|| node.run(&["list"]).out.contains("no circuits").then_some(()));
 
     assert_eq!(export(), exported);
+    let (endpoint, route) = (&node.endpoints[0], "/v1/policies?scope=shop");
+    let in_toml = http::request_as("application/toml", endpoint, "GET", route, "");
+    assert_eq!(in_toml, (200, exported.clone()));
+    for (query, has_kept) in [("", false), ("&with_kept=true", true)] {
+        let (status, json) = http::request(endpoint, "GET", &format!("{route}{query}"), "");
+        assert_eq!((status, json.contains("\"tax\"")), (200, has_kept), "{json}");
+    }
     let policy = node.run(&["policy", "shop / tax"]).expect(0);
     assert!(
         policy.out.contains("7s") && policy.err.contains("these settings return"),
