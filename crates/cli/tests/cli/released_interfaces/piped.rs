@@ -14,7 +14,15 @@ const SHORT: usize = 3;
 /// These words depend on the time, or on an election.
 const VARYING: [&str; 6] = ["-", "healthy", "failing", "leader", "follower", "now"];
 /// These commands serve, ask a person, or print a file for another program.
-const WITHOUT_TEXT: [&str; 6] = ["dev", "serve", "try-backup", "recover", "completions", "man"];
+const WITHOUT_TEXT: [&str; 7] = [
+    "dev",
+    "serve",
+    "proxy",
+    "try-backup",
+    "recover",
+    "completions",
+    "man",
+];
 /// The commands that show what a node learns a moment after a change.
 const OF_NODES: [&str; 7] = [
     "list",
