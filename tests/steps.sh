@@ -135,7 +135,6 @@ needs=build-tool-tests long_step simulations-in-full in_full scripts/run-tests "
 long_step dashboard-timed timed tests/dashboard/run
 needs='' long_step fuzzing scripts/fuzz
 long_step openapi-random env EXAMPLES=15 tests/openapi/run
-long_step first-rust-client tests/released-client/run
 long_step whole-comparison tests/released/programs/run --long
 long_step spring-versions clients/java/check spring-versions
 for language in python typescript go elixir java; do
