@@ -68,7 +68,7 @@ for language in python typescript go elixir; do
   ignores="$pages $(clients_but $language)" step computing $language-lints clients/$language/check lint api
 done
 ignores="$pages $(clients_but go)" step computing servers-lints bench/servers/check lint
-ignores="$pages $(clients_but python go)" step computing queues-lints tests/queues/run lint
+ignores="$pages $(clients_but python go)" step computing queues-lints tests/integrations/queues/run lint
 step computing build-old-node build_old_node
 for_rust="$pages $(clients_but rust)"
 needs=build-tool-tests ignores=$for_rust \
@@ -85,13 +85,13 @@ needs=build-tool-tests ignores=$for_rust step computing tool-lints scripts/lint 
 # The steps that leave the most processor time to the other lanes come first.
 node_step() { needs="${needs:-build-node}" step waiting "$@"; }
 needs=build-tests ignores="$notes $(clients_but rust)" node_step programs tests_with_programs $((2 * cores)) '^programs '
-ignores="$notes $(clients_but python)" node_step manual tests/manual/run
+ignores="$notes $(clients_but python)" node_step manual tests/project/manual/run
 needs=build-services ignores=$for_rust node_step rust rust_conformance
 ignores="$pages $(clients_but)" node_step smallest-client tests/conformance/run -- python3 -m smallest
-ignores="$pages $(clients_but)" node_step grpc tests/python/run
-ignores="$notes $(clients_but python)" node_step dashboard tests/dashboard/run
-ignores='' step waiting site tests/site/run
-ignores="$notes $(clients_but)" node_step monitoring tests/monitoring/run
+ignores="$pages $(clients_but)" node_step grpc tests/api/grpc/run
+ignores="$notes $(clients_but python)" node_step dashboard tests/operations/dashboard/run
+ignores='' step waiting site tests/project/site/run
+ignores="$notes $(clients_but)" node_step monitoring tests/operations/monitoring/run
 ignores="$notes $(clients_but)" node_step chart packaging/checks/run chart
 ignores="$pages $(clients_but java)" node_step java clients/java/check test api conformance spring kafka released-tests runtimes
 # The lints and the tests of a client share their folders.
@@ -107,18 +107,18 @@ needs="build-node build-tool-tests" ignores=$for_rust node_step scenarios tests_
 needs="build-faults build-old-node" ignores=$for_rust \
   node_step upgrade env BUILD=debug scripts/faults upgrade --seconds 1 --seed 1
 needs=build-faults node_step random-faults env BUILD=debug scripts/faults --minutes 1 --seed "$seed"
-needs="build-node build-old-node" ignores="$notes $(clients_but python)" node_step procedures tests/procedures/run 2 3
-needs=build-services ignores=$for_rust node_step rust-sdks tests/sdks/run rust
+needs="build-node build-old-node" ignores="$notes $(clients_but python)" node_step procedures tests/operations/procedures/run 2 3
+needs=build-services ignores=$for_rust node_step rust-sdks tests/integrations/sdks/run rust
 for language in python typescript go elixir java; do
-  ignores="$pages $(clients_but $language)" node_step $language-sdks tests/sdks/run $language
+  ignores="$pages $(clients_but $language)" node_step $language-sdks tests/integrations/sdks/run $language
 done
-ignores="$notes $(clients_but python)" node_step sdks-page tests/sdks/python/page
-ignores="$notes $(clients_but python rust)" node_step proxy tests/proxy/run
-after=queues-lints ignores="$pages $(clients_but python go)" node_step queues tests/queues/run
+ignores="$notes $(clients_but python)" node_step sdks-page tests/integrations/sdks/python/page
+ignores="$notes $(clients_but python rust)" node_step proxy tests/integrations/proxy/run
+after=queues-lints ignores="$pages $(clients_but python go)" node_step queues tests/integrations/queues/run
 
 # These use less than one processor, like the steps that follow `programs`.
-needs=build-node after=programs ignores="$pages $(clients_but)" step light openapi tests/openapi/run --phases coverage
-ignores='' step light scripts tests/scripts/run
+needs=build-node after=programs ignores="$pages $(clients_but)" step light openapi tests/api/openapi/run --phases coverage
+ignores='' step light scripts tests/project/scripts/run
 for language in python typescript go java; do
   needs=build-node after=programs ignores="${pages/CHANGELOG.md /} $(clients_but $language)" \
     step light $language-comparison tests/released/programs/run $language
@@ -132,9 +132,9 @@ optimized() { env -u BUILD -u BRAMA_BIN -u BRAMA_FAULTS -u BRAMA_BUILT -u TMPDIR
 needs='' long_step rustdoc scripts/lint --doc --features
 needs=build-tests long_step crates-in-full timed in_full tests_with_programs 1 '^(product|programs|long) '
 needs=build-tool-tests long_step simulations-in-full in_full scripts/run-tests "$cores" '^computing '
-long_step dashboard-timed timed tests/dashboard/run
+long_step dashboard-timed timed tests/operations/dashboard/run
 needs='' long_step fuzzing scripts/fuzz
-long_step openapi-random env EXAMPLES=15 tests/openapi/run
+long_step openapi-random env EXAMPLES=15 tests/api/openapi/run
 long_step whole-comparison tests/released/programs/run --long
 long_step spring-versions clients/java/check spring-versions
 for language in python typescript go elixir java; do
@@ -142,12 +142,12 @@ for language in python typescript go elixir java; do
 done
 needs='' long_step rust-runtimes newest_rust
 needs=build-faults long_step upgrade-from-release env BUILD=debug scripts/faults upgrade --from release --seconds 1
-needs="build-node build-old-node" long_step many-procedures tests/procedures/run --rounds 3 {4..21}
-needs=build-services long_step sdk-fleets tests/sdks/run --fleets
-long_step job-queue tests/sdks/python/jobs
-long_step job-outage tests/sdks/python/outage
-long_step queues-in-full tests/queues/run --long
+needs="build-node build-old-node" long_step many-procedures tests/operations/procedures/run --rounds 3 {4..21}
+needs=build-services long_step sdk-fleets tests/integrations/sdks/run --fleets
+long_step job-queue tests/integrations/sdks/python/jobs
+long_step job-outage tests/integrations/sdks/python/outage
+long_step queues-in-full tests/integrations/queues/run --long
 long_step kafka-in-full clients/java/check kafka-in-full
-long_step alert-causes tests/monitoring/run --faults
+long_step alert-causes tests/operations/monitoring/run --faults
 needs='' long_step all-faults optimized scripts/faults --all --minutes 10
 needs='' long_step soak optimized scripts/soak --minutes 0.7 --rate 1000 --smoke

@@ -85,7 +85,7 @@ jobs:
         include:
           - { product: packages, command: scripts/package }
           - { product: client-packages, command: scripts/package-clients }
-          - { product: site, command: scripts/site && tests/site/run --built }
+          - { product: site, command: scripts/site && tests/project/site/run --built }
     steps:
       - uses: actions/checkout@v5
         with:

@@ -11,7 +11,7 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// These types have the shapes of drivers that tests/sdks lacks.
+// These types have the shapes of drivers that tests/integrations/sdks lacks.
 type (
 	pqError struct {
 		error

@@ -21,7 +21,7 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// tests/sdks has real libraries. These types have the shapes of those that take too long to build.
+// tests/integrations/sdks has real libraries. These types have the shapes of those that take too long to build.
 type (
 	anError     struct{}
 	googleError struct {

@@ -1,5 +1,5 @@
 defmodule Brama.FactsTest do
-  # The errors of packages from Hex are terms of their shapes here. tests/sdks runs `:httpc`.
+  # The errors of packages from Hex are terms of their shapes here. tests/integrations/sdks runs `:httpc`.
   use ExUnit.Case
 
   import Brama.TestNode

@@ -12,7 +12,7 @@ import (
 	"brama.example/brama.git/clients/go/bramatest"
 )
 
-// A journal is a driver that notes how its transactions end. tests/sdks has a real PostgreSQL.
+// A journal is a driver that notes how its transactions end. tests/integrations/sdks has a real PostgreSQL.
 type journal struct {
 	driver.Conn
 	ends []string

@@ -1,4 +1,4 @@
-"""The facts and reasons of the errors of databases. tests/sdks has a real PostgreSQL and Redis."""
+"""The facts and reasons of the errors of databases. tests/integrations/sdks has a real PostgreSQL and Redis."""
 
 import sqlite3
 import sys

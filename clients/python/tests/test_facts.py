@@ -1,4 +1,4 @@
-"""The facts of failures, in the items of a report. tests/sdks has more SDKs, and a real node."""
+"""The facts of failures, in the items of a report. tests/integrations/sdks has more SDKs, and a real node."""
 
 import asyncio
 import sqlite3

@@ -1,4 +1,4 @@
-/** The errors of databases, in the shapes of their drivers. tests/sdks has real servers. */
+/** The errors of databases, in the shapes of their drivers. tests/integrations/sdks has real servers. */
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";

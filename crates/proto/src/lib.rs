@@ -1,6 +1,6 @@
 //! The protocols of clients and nodes, and conversions to and from the core's types.
 //!
-//! `src/generated` is compiled from the `.proto` files. `tests/generated` writes it. Its enums and
+//! `src/generated` is compiled from the `.proto` files. `tests/api/generated` writes it. Its enums and
 //! messages get new values and fields with the protocol.
 
 pub mod authorization;

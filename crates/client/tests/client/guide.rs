@@ -13,7 +13,7 @@ const GUIDE: &str = concat!(
     include_str!("../../REFERENCE.md")
 );
 const PROGRAMS: [&str; 5] = [
-    include_str!("../../../../tests/sdks/rust/src/databases.rs"),
+    include_str!("../../../../tests/integrations/sdks/rust/src/databases.rs"),
     include_str!("../../examples/quickstart.rs"),
     include_str!("../../examples/reqwest.rs"),
     include_str!("guide.rs"),

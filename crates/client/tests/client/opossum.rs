@@ -1,7 +1,7 @@
 //! Compares when circuits open with opossum, the circuit breaker for Node.js: the same calls, and a
 //! failure rate over the same window.
 //!
-//! `tests/opossum` recorded when opossum opens. It decides after each failed call, Brama after each
+//! `tests/integrations/opossum` recorded when opossum opens. It decides after each failed call, Brama after each
 //! report, here two for each bucket. So the times differ a little.
 
 use std::iter::Peekable;
@@ -13,7 +13,7 @@ use brama_harness::size::size;
 use futures::future::try_join_all;
 
 /// A line for each trace: the milliseconds until opossum opens, or `never`.
-const OPENED: &str = include_str!("../../../../tests/opossum/opened.txt");
+const OPENED: &str = include_str!("../../../../tests/integrations/opossum/opened.txt");
 /// A tenth of the window.
 const BUCKET: Duration = Duration::from_secs(1);
 const REPORT_INTERVAL: Duration = Duration::from_millis(500);
@@ -25,7 +25,7 @@ struct Call {
     fails: bool,
 }
 
-/// The calls that `tests/opossum/traces.js` generates for this seed.
+/// The calls that `tests/integrations/opossum/traces.js` generates for this seed.
 fn trace(seed: u32) -> impl Iterator<Item = Call> {
     let mut below = random(seed);
     let longest_pause = 1 + below(3);

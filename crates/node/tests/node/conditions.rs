@@ -1,4 +1,4 @@
-//! The condition of a circuit in the answers of a node. `tests/dashboard` follows it with real
+//! The condition of a circuit in the answers of a node. `tests/operations/dashboard` follows it with real
 //! clients.
 
 use std::time::Duration;

@@ -98,7 +98,7 @@ fn a_url_has_no_facts() {
     );
 }
 
-/// tests/sdks runs tokio-postgres and redis. The other texts follow the sources of their crates.
+/// tests/integrations/sdks runs tokio-postgres and redis. The other texts follow the sources of their crates.
 #[test]
 fn the_texts_of_drivers_have_their_meanings() {
     for text in [

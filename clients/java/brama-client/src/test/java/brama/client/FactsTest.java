@@ -30,7 +30,7 @@ import java.util.Optional;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 
-/** The facts of errors in a report. tests/sdks has the errors of real libraries. */
+/** The facts of errors in a report. tests/integrations/sdks has the errors of real libraries. */
 @SuppressWarnings("serial")
 final class FactsTest {
   static class Refusal extends RuntimeException {

@@ -1,0 +1,125 @@
+"""A RabbitMQ that listens only on loopback, and shares no file with an installed service."""
+
+import os
+import shutil
+import socket
+import sys
+import threading
+from collections import defaultdict
+from contextlib import ExitStack
+from pathlib import Path
+
+import pika
+from pika.exceptions import AMQPConnectionError, ChannelClosedByBroker
+
+import recipe
+from conformance.expect import until
+from conformance.ports import HOST, reserve
+
+from .broker import LEASE, PATIENCE, Options, start
+
+# Debian's program on the PATH changes the user and the folders.
+_SERVER = shutil.which("rabbitmq-server", path=f"/usr/lib/rabbitmq/bin:{os.environ['PATH']}") or ""
+_ERLANG = "+S 1:1 +sbwt none +sbwtdcpu none +sbwtdio none -kernel inet_dist_use_interface {127,0,0,1}"
+# The recipe's own minute is longer than the pauses of the short cases.
+_HOLD = 4 * LEASE
+
+
+class RabbitMq:
+    name = "rabbitmq"
+
+    def __init__(self, owner: ExitStack, folder: Path) -> None:
+        port = reserve(owner, range(3))
+        self._url = f"amqp://{HOST}:{port}/%2F"
+        (folder / "rabbitmq.conf").write_text(
+            f"listeners.tcp.1 = {HOST}:{port}\nlog.console.level = warning\n"
+        )
+        environment = {
+            "PATH": os.environ["PATH"],
+            "HOME": str(folder),
+            "LANG": "C.UTF-8",
+            "ERL_EPMD_ADDRESS": HOST,
+            "ERL_EPMD_PORT": str(port + 1),
+            "RABBITMQ_DIST_PORT": str(port + 2),
+            "RABBITMQ_NODENAME": f"rabbit{port}@localhost",
+            "RABBITMQ_CONF_ENV_FILE": str(folder / "none"),
+            "RABBITMQ_CONFIG_FILE": str(folder / "rabbitmq.conf"),
+            "RABBITMQ_ENABLED_PLUGINS_FILE": str(folder / "plugins"),
+            "RABBITMQ_MNESIA_BASE": str(folder / "data"),
+            "RABBITMQ_LOG_BASE": str(folder),
+            "RABBITMQ_LOGS": "-",
+            # With this, the script becomes the server, so a signal to it leaves no child.
+            "RUNNING_UNDER_SYSTEMD": "true",
+            "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": _ERLANG,
+        }
+        # Otherwise Erlang starts this as a daemon, which stays.
+        start(owner, ["epmd"], log := folder / "rabbitmq.log", environment)
+        until(lambda: _listens(port + 1), patience=PATIENCE)
+        server = start(owner, [_SERVER], log, environment)
+
+        def connects() -> bool:
+            assert server.poll() is None, f"RabbitMQ has ended:\n{log.read_text()}"
+            try:
+                self._connection = pika.BlockingConnection(pika.URLParameters(f"{self._url}?heartbeat=0"))
+            except AMQPConnectionError:
+                return False
+            return True
+
+        until(lambda: server.poll() is not None or _listens(port), patience=PATIENCE)
+        until(connects, patience=PATIENCE)
+        # All cases share the connection, which is not safe for threads.
+        self._lock = threading.Lock()
+        self._channel = self._connection.channel()
+        self._channel.confirm_delivery()
+        self._dead = defaultdict[str, list[str]](list)
+        self._delays: dict[str, set[int]] = {}
+
+    def command(self, queue: str, url: str, options: Options) -> list[str]:
+        self._delays[queue] = set(options.delays or recipe.DELAYS)
+        program = "examples/queues/rabbitmq/post_orders.py"
+        return [
+            sys.executable,
+            program if options.guarded else "tests/integrations/queues/unguarded/post_unguarded.py",
+            *(f"--broker={self._url}?heartbeat={LEASE}", f"--queue={queue}", f"--url={url}"),
+            *(f"--workers={options.workers}", f"--timeout={options.timeout}", f"--hold={_HOLD}"),
+            "--delivery-limit=0",
+            *(["--delays", *map(str, options.delays)] if options.delays else []),
+        ]
+
+    def consumers(self, queue: str) -> int:
+        with self._lock:
+            channel = self._connection.channel()
+            try:
+                found = channel.queue_declare(queue, passive=True).method.consumer_count
+            except ChannelClosedByBroker:  # No consumer has declared it yet.
+                return 0
+            channel.close()
+        return int(found or 0)
+
+    def publish(self, queue: str, body: str) -> None:
+        with self._lock:
+            properties = pika.BasicProperties(delivery_mode=2)
+            self._channel.basic_publish("", queue, body.encode(), properties, mandatory=True)
+
+    def dead_letters(self, queue: str) -> list[str]:
+        with self._lock:
+            while body := self._channel.basic_get(f"{queue}.dead", auto_ack=True)[2]:
+                self._dead[queue].append(body.decode())
+        return self._dead[queue]
+
+    def left(self, queue: str) -> int:
+        with self._lock:
+            names = [queue, *(f"{queue}.wait-{delay}" for delay in self._delays[queue])]
+            return sum(
+                self._channel.queue_declare(name, passive=True).method.message_count or 0 for name in names
+            )
+
+    def check_deliveries(self, queue: str, calls: int, handed_over: int) -> None:
+        # With the delivery limit 0, a message that returns to its queue even once is a dead letter.
+        returned = [body for body in self.dead_letters(queue) if not body.startswith("poison")]
+        assert not returned, f"these messages have used up a delivery: {returned}"
+
+
+def _listens(port: int) -> bool:
+    with socket.socket() as trial:
+        return trial.connect_ex((HOST, port)) == 0

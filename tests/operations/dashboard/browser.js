@@ -1,0 +1,45 @@
+// A real Chromium.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { mkdir } from "node:fs/promises";
+import { join } from "node:path";
+
+import { chromium } from "playwright-core";
+
+/** Its own servers cannot be reached in every network, and are of no use here. */
+const OFFLINE = ["--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync"];
+
+const AXE = readFileSync(new URL("./node_modules/axe-core/axe.min.js", import.meta.url), "utf8");
+
+/** @param {string[]} [flags] */
+export function startBrowser(flags = []) {
+  const executablePath = process.env.CHROMIUM;
+  if (!executablePath) throw new Error("set CHROMIUM to the path of Chromium, or use tests/operations/dashboard/run");
+  return chromium.launch({ executablePath, args: ["--disable-gpu", "--no-first-run", ...OFFLINE, ...flags] });
+}
+
+/**
+ * Keeps a picture of a page for people to look at, if `SCREENSHOTS` names a folder.
+ * @param {import("playwright-core").Page} page
+ * @param {string} name
+ */
+export async function keepPicture(page, name) {
+  const folder = process.env.SCREENSHOTS;
+  if (!folder) return;
+  await mkdir(folder, { recursive: true });
+  await page.screenshot({ path: join(folder, `${name}.png`) });
+}
+
+/**
+ * Fails if axe finds a serious barrier.
+ * @param {import("playwright-core").Page} page
+ * @param {string} [part] A selector.
+ */
+export async function checkAccessibility(page, part = "html") {
+  if (!(await page.evaluate(() => "axe" in globalThis))) await page.evaluate(AXE);
+  const { violations } = await page.evaluate((part) => /** @type {any} */ (globalThis).axe.run(part, { resultTypes: ["violations"] }), part);
+  const serious = violations.filter((/** @type {any} */ { impact }) => ["serious", "critical"].includes(impact));
+  const found = serious.map((/** @type {any} */ { id, nodes }) => `${id}: ${nodes.map((/** @type {any} */ node) => node.html)}`);
+  assert.deepEqual(found, []);
+}
