@@ -149,8 +149,10 @@ impl FeatureLevel {
     /// - The idle time of a selector leaves out the stalls of the cluster.
     /// - The cleanup keeps a closed circuit with an incident as long as an open one.
     pub const THIRTEENTH: Self = Self(13);
+    /// The level of Brama 0.14.0.
+    pub const FOURTEENTH: Self = Self(14);
     /// The newest level that this program supports.
-    pub const NEWEST: Self = Self::THIRTEENTH;
+    pub const NEWEST: Self = Self::FOURTEENTH;
 
     /// The level with this number. Nodes of the first release send 0 for [`FeatureLevel::FIRST`].
     pub const fn from_number(number: u32) -> Self {
@@ -178,6 +180,7 @@ impl FeatureLevel {
             Self::ELEVENTH => "Brama 0.11.0 or later",
             Self::TWELFTH => "Brama 0.12.0 or later",
             Self::THIRTEENTH => "Brama 0.13.0 or later",
+            Self::FOURTEENTH => "Brama 0.14.0 or later",
             _ => "a newer Brama",
         }
     }
