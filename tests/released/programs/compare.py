@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Compares the results of the programs with their table. See ../README.md.
 
-compare.py releases LANGUAGE   prints VERSION=COMMIT for each release that has this client
+compare.py releases LANGUAGE   prints VERSION=COMMIT of the last release
 compare.py check LANGUAGE      reads lines of the form `VERSION | PROGRAM | RESULT`
 """
 
@@ -9,15 +9,9 @@ import sys
 from pathlib import Path
 
 ROWS = (Path(__file__).parent.parent / "releases.txt").read_text().splitlines()
-COMMITS = {version: commit for version, commit, _ in (row.split() for row in ROWS if row[:1].isdigit())}
-FIRST_RELEASES = {"python": "0.7.0", "java": "0.8.0"}
+RELEASE, COMMIT, _ = [row for row in ROWS if row[:1].isdigit()][-1].split()
 # The result for each program and version.
 Results = dict[tuple[str, str], str]
-
-
-def releases(language: str) -> list[str]:
-    versions = list(COMMITS)
-    return versions[versions.index(FIRST_RELEASES[language]) :]
 
 
 def expected(language: str) -> Results:
@@ -25,13 +19,15 @@ def expected(language: str) -> Results:
     program = ""
     for line in Path(__file__).with_name(f"{language}.txt").read_text().splitlines():
         if line.startswith(" "):
-            versions, result, fault = map(str.strip, line.split("|"))
+            version, result, fault = map(str.strip, line.split("|"))
+            if version != RELEASE:
+                sys.exit(f"{program}: only {RELEASE} runs, so delete the line of {version}")
             if not fault or result == results[program, "today"]:
                 sys.exit(f"{program}: a release's line needs another result than today's, and its fault")
-            results |= {(program, version): result for version in versions.split()}
+            results[program, RELEASE] = result
         elif line and not line.startswith("#"):
             program, result = map(str.strip, line.split("|"))
-            results |= {(program, version): result for version in [*releases(language), "today"]}
+            results |= {(program, version): result for version in (RELEASE, "today")}
     return results
 
 
@@ -49,8 +45,8 @@ def check(language: str) -> None:
 
 if __name__ == "__main__":
     match sys.argv[1:]:
-        case ["releases", language]:
-            print(*(f"{version}={COMMITS[version]}" for version in releases(language)))
+        case ["releases", _]:
+            print(f"{RELEASE}={COMMIT}")
         case ["check", language]:
             check(language)
         case _:

@@ -1,4 +1,4 @@
-"""Small programs for the Python clients of all releases. See ../README.md.
+"""Small programs for the Python clients of the last release and of today. See ../README.md.
 
 The arguments are VERSION=FOLDER. Each version gets a child process, with the package of its folder.
 """

@@ -20,7 +20,7 @@ upgrade = A hanging call counts
 cases = language=go,java work=hangs
 changes = counted: * ignored -> * failure
 """
-UPGRADE = "**Upgrade** from 0.2.0.\n\n- A hanging\n  call counts.\n"
+UPGRADE = "**Upgrade** from 2.0.0.\n\n- A hanging\n  call counts.\n"
 
 
 def test_a_short_run_has_each_triple_and_lets_its_work_run() -> None:
@@ -85,7 +85,7 @@ def test_a_race_in_one_aspect_hides_no_other() -> None:
 
 
 def test_a_kind_explains_only_its_cases_and_changes() -> None:
-    kinds = parse_kinds(KINDS, UPGRADE, "0.2.0")
+    kinds = parse_kinds(KINDS, UPGRADE, "2.0.0")
     assert summarize([CASE], {CASE: [COUNTED]}, kinds)
     assert not summarize([CASE], {CASE._replace(work="fails"): [COUNTED]}, kinds)
     assert not summarize([CASE], {CASE: [COUNTED, Change("got", "1 value", "1 timeout")]}, kinds)
@@ -101,7 +101,7 @@ def test_a_kind_explains_only_its_cases_and_changes() -> None:
     ],
 )
 def test_a_change_has_alternatives_and_any_number(old: str, new: str, is_explained: bool) -> None:
-    [kind] = parse_kinds(KINDS.replace("* ignored", "none | * ignored"), UPGRADE, "0.2.0")
+    [kind] = parse_kinds(KINDS.replace("* ignored", "none | * ignored"), UPGRADE, "2.0.0")
     assert kind.explains(CASE, Change("counted", old, new)) == is_explained
 
 
@@ -111,7 +111,7 @@ def test_a_change_has_alternatives_and_any_number(old: str, new: str, is_explain
 )
 def test_a_kind_cannot_accept_any_change(change: str) -> None:
     with pytest.raises(ValueError, match=r"must name one aspect|only for a number"):
-        parse_kinds(KINDS.replace("counted: * ignored -> * failure", change), UPGRADE, "0.2.0")
+        parse_kinds(KINDS.replace("counted: * ignored -> * failure", change), UPGRADE, "2.0.0")
 
 
 @pytest.mark.parametrize(
@@ -129,7 +129,7 @@ def test_a_kind_cannot_accept_any_change(change: str) -> None:
 )
 def test_a_kind_cannot_accept_any_case(cases: str) -> None:
     with pytest.raises(ValueError, match="must name the language"):
-        parse_kinds(KINDS.replace("language=go,java work=hangs", cases), UPGRADE, "0.2.0")
+        parse_kinds(KINDS.replace("language=go,java work=hangs", cases), UPGRADE, "2.0.0")
 
 
 @pytest.mark.parametrize(
@@ -148,13 +148,13 @@ def test_a_kind_cannot_accept_any_case(cases: str) -> None:
 def test_an_unused_kind_fails_where_that_is_certain(
     cases: str, found: dict[Case, list[Change]], passes: bool
 ) -> None:
-    kinds = parse_kinds(KINDS.replace("language=go,java work=hangs", cases), UPGRADE, "0.2.0")
+    kinds = parse_kinds(KINDS.replace("language=go,java work=hangs", cases), UPGRADE, "2.0.0")
     assert review_kinds([CASE, RAISES], found, kinds) == passes
 
 
 @pytest.mark.parametrize(
-    "changelog", [UPGRADE.replace("0.2.0", "0.1.0"), UPGRADE.replace("\n\n", "\n### Fixed\n")]
+    "changelog", [UPGRADE.replace("2.0.0", "1.0.0"), UPGRADE.replace("\n\n", "\n### Fixed\n")]
 )
 def test_the_notes_of_this_upgrade_name_each_kind(changelog: str) -> None:
     with pytest.raises(ValueError, match="lacks: A hanging call counts"):
-        parse_kinds(KINDS, changelog, "0.2.0")
+        parse_kinds(KINDS, changelog, "2.0.0")
