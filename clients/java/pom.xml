@@ -218,8 +218,6 @@
                 <breakBuildOnSourceIncompatibleModifications>true</breakBuildOnSourceIncompatibleModifications>
                 <excludes>
                   <exclude>brama.client.internal</exclude>
-                  <!-- The constructor of the release: only Spring calls it, and each new property changes it. -->
-                  <exclude>brama.spring.BramaProperties#BramaProperties(java.util.List,java.lang.String,java.lang.String,java.lang.String,java.lang.String,java.lang.String,java.lang.String,java.lang.String,brama.resilience4j.Sharing,java.util.Map,java.lang.Boolean,java.time.Duration,java.time.Duration,java.time.Duration,brama.spring.BramaProperties$Reasons,java.lang.Boolean,java.lang.Boolean,brama.spring.BramaProperties$Transitions)</exclude>
                 </excludes>
               </parameter>
             </configuration>

@@ -20,18 +20,12 @@ public record Status(
     long failures,
     long rejected,
     Map<String, Object> data) {
-  /**
-   * Returns {@code healthy}, {@code failing}, {@code limited}, {@code down} or {@code forced}. Null
-   * with nodes before 0.10.0.
-   */
+  /** Returns {@code healthy}, {@code failing}, {@code limited}, {@code down} or {@code forced}. */
   public @Nullable String condition() {
     return data.get("condition") instanceof String condition ? condition : null;
   }
 
-  /**
-   * Returns the condition that events tell, which is never {@code failing}. Null with nodes before
-   * 0.11.0.
-   */
+  /** Returns the condition that events tell, which is never {@code failing}. */
   public @Nullable String replicatedCondition() {
     return data.get("replicated_condition") instanceof String condition ? condition : null;
   }

@@ -154,7 +154,7 @@ public final class Decide {
   /** Rejects a call for which shedding, a limit or a ramp has no room. */
   private static Rejection rejectExcess(Gate gate, Caller caller, View view, long now) {
     String reason = view.json.object("shedding").text("reason", "the circuit has just closed");
-    Json rejection = view.json.object("rejection"); // Older nodes do not send it.
+    Json rejection = view.json.object("rejection");
     // The backlog gives each rejected call its own time to retry, so that they return one by one.
     long retryAt = gate.backlog.retryAt(rejection, now);
     return reject(gate, caller, view.state, rejection.text("reason", reason), retryAt, now);

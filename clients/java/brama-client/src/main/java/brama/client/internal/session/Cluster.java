@@ -27,8 +27,6 @@ public final class Cluster {
   private static final long CROWDED = 100 * MILLI;
 
   private static final String SYNC = "/v1/client/sync";
-  private static final String OLD_NODE =
-      ", because the node is older than Brama 0.8.0. Upgrade the cluster to feature level 8";
 
   private final ClientRuntime runtime;
   private final ReentrantLock lock = new ReentrantLock();
@@ -187,17 +185,8 @@ public final class Cluster {
     }
     registered.forEach(
         (gate, register) -> {
-          Json policy = register.object("policy");
           if (register.is("follow")) {
-            gate.change(() -> gate.registration.onFollowed(policy));
-          }
-          // Newer nodes have a note for each option that their cluster lacks.
-          if (!response.has("policy_notes") && (register.is("follow") || policy.is("adaptive"))) {
-            String options =
-                !policy.is("adaptive")
-                    ? "followDeployment has"
-                    : register.is("follow") ? "adaptive and followDeployment have" : "adaptive has";
-            note(gate, "feature_level", options + " no effect on " + gate.name + OLD_NODE);
+            gate.change(() -> gate.registration.onFollowed(register.object("policy")));
           }
         });
   }

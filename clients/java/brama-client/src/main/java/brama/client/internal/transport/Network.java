@@ -57,7 +57,10 @@ public final class Network {
     int code = error.status();
     status.lastError = text;
     if (code == 404 || code == 501) {
-      log.warn("this client needs a cluster at feature level 7", text);
+      log.warn(
+          "this client needs nodes of Brama 0.13.0 or later, at feature level 7 or higher. Upgrade"
+              + " the nodes, and then run `brama cluster upgrade`",
+          text);
     } else if (code == 401 || code == 403 || error.getCause() instanceof SSLException) {
       log.warn("check the token and the certificates", text);
     } else if (!error.isTemporary()) {

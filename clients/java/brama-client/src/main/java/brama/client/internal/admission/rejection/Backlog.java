@@ -23,7 +23,7 @@ import brama.client.internal.base.Json;
  * <p>See "Shedding" in docs/internals/protocol.md.
  */
 public final class Backlog {
-  /** The basic wait if the node states none, as older nodes do. */
+  /** The basic wait if the node states none, as in a ramp. */
   private static final long DEFAULT_WAIT = 100 * Clock.MILLI;
 
   /**
