@@ -33,6 +33,7 @@ import java.io.InputStream;
 import java.lang.reflect.Proxy;
 import java.net.ConnectException;
 import java.net.InetSocketAddress;
+import java.net.Socket;
 import java.net.SocketTimeoutException;
 import java.net.URI;
 import java.net.http.HttpClient;
@@ -159,6 +160,9 @@ public final class JavaPrograms {
     hikari.setConnectionTimeout(250);
     Exception silence = errorOf(hikari::getConnection);
     timeoutOf("HikariCP", silence);
+    program("the reason of a full pool", () -> reasonAfter(silence).replaceAll("\\d+", "N"));
+    Exception refusal = refusalInHikari();
+    program("the reason of a refusal in a pool", () -> reasonAfter(refusal).replaceAll("\\d+", "N"));
     program(
         "a pool of HikariCP times out in the adapter",
         () -> {
@@ -202,6 +206,24 @@ public final class JavaPrograms {
     reactor.acquire().subscribe();
     program(
         "a pool of Reactor does not wait", () -> circuit().call(() -> reactor.acquire().block()));
+  }
+
+  private static Exception refusalInHikari() throws IOException {
+    try (var deaf = new Socket();
+        var hikari = new HikariDataSource()) {
+      deaf.bind(new InetSocketAddress("127.0.0.1", 0));
+      hikari.setDataSource(
+          stub(DataSource.class, () -> new Socket("127.0.0.1", deaf.getLocalPort())));
+      hikari.setPoolName("bank");
+      hikari.setInitializationFailTimeout(-1);
+      hikari.setConnectionTimeout(250);
+      Exception error = errorOf(hikari::getConnection);
+      // On a busy machine, the wait can end before the pool's first attempt.
+      while (error.getCause() == null) {
+        error = errorOf(hikari::getConnection);
+      }
+      return error;
+    }
   }
 
   /** The error is made before the call, because a stall of the machine could excuse a timeout. */

@@ -119,7 +119,10 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
     return this;
   }
 
-  /** Sets whether the reason of a failure is only the type of its error. */
+  /**
+   * Sets whether the reason of an error has only its type and its codes, as it does by default.
+   * With false, the whole fleet can read the first line of its message.
+   */
   public ClientBuilder typeOnlyReasons(boolean on) {
     options.typeOnlyReasons = on;
     return this;

@@ -126,7 +126,7 @@ final class CallsTest {
       assertThrows(IllegalArgumentException.class, () -> circuit.call(() -> URI.create("a b")));
       assertEquals(Collections.nCopies(7, Outcome.IGNORED), outcomes);
       raise(circuit, new NumberFormatException("of the response"));
-      assertEquals("NumberFormatException: of the response", circuit.snapshot().reason());
+      assertEquals("NumberFormatException", circuit.snapshot().reason());
     }
   }
 
@@ -301,14 +301,6 @@ final class CallsTest {
     }
   }
 
-  @Test
-  void aReasonIsOneLineWithoutSecrets(BramaClient client) {
-    Circuit circuit = client.circuitBuilder("a").policy(ONE_FAILURE).build();
-    raise(circuit, new IOException("\n login: password=hunter2\nsecond line"));
-    assertEquals("IOException: login: password=***", ((Rejection) circuit.admit()).reason());
-  }
-
-  /** On Java 17, the JDK itself keeps the loader. */
   @Test
   @EnabledForJreRange(min = JRE.JAVA_21)
   void aClosedClientLetsItsClassLoaderGo() throws Exception {

@@ -63,7 +63,7 @@ final class DatabasesTest {
   }
 
   private static Json factsOf(Throwable error) {
-    return Json.parse(Json.write(Chains.inError(error, true).encode()));
+    return Json.parse(Json.write(Chains.inError(error).encode()));
   }
 
   private static String reasonOf(Throwable error) {
@@ -71,7 +71,8 @@ final class DatabasesTest {
   }
 
   private static String reasonOf(Throwable error, UnaryOperator<ClientBuilder> options) {
-    ClientBuilder builder = BramaClient.builder().variables(Map.of()).standalone(true);
+    ClientBuilder builder =
+        BramaClient.builder().variables(Map.of("BRAMA_REASONS", "text")).standalone(true);
     try (BramaClient client = options.apply(builder).build()) {
       Circuit circuit = client.circuitBuilder("db").policy(Policy.empty().maxAttempts(1)).build();
       circuit.acquire().fail(error);
@@ -127,7 +128,9 @@ final class DatabasesTest {
     var group = new Exception("ann", new CompositeException(new CompositeException(DUPLICATE)));
     assertEquals("Exception: error 1062", reasonOf(group, client -> client.classify(e -> "own")));
     assertEquals("own", reasonOf(DUPLICATE, client -> client.reason(error -> "own")));
-    assertEquals("SQLException", reasonOf(DUPLICATE, client -> client.typeOnlyReasons(true)));
+    assertEquals(
+        "SQLException: SQLSTATE 23000, error 1062",
+        reasonOf(DUPLICATE, client -> client.typeOnlyReasons(true)));
   }
 
   @Test

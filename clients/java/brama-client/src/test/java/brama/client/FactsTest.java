@@ -14,7 +14,7 @@ import brama.client.internal.base.Json;
 import brama.client.internal.base.Throwables;
 import brama.client.internal.outcome.Cause;
 import brama.client.internal.outcome.Chains;
-import brama.client.internal.outcome.FailureKind;
+import brama.client.internal.outcome.ReasonRedactor;
 import java.io.FileNotFoundException;
 import java.io.IOException;
 import java.io.InputStream;
@@ -214,7 +214,7 @@ final class FactsTest {
   void onlyACommonGetterWithoutAStoredValueRuns() {
     var error = new Lazy();
     assertEquals(
-        List.of("computed", "stored", "Lazy"), Chains.inError(error, true).encode().list("codes"));
+        List.of("computed", "stored", "Lazy"), Chains.inError(error).encode().list("codes"));
     assertEquals(List.of("code"), error.calls);
   }
 
@@ -266,7 +266,9 @@ final class FactsTest {
             "no such command: pay", "no such command: pay")
         .forEach(
             (text, reason) ->
-                assertEquals("IOException: " + reason, FailureKind.textOf(new IOException(text))));
+                assertEquals(
+                    "IOException: " + reason,
+                    new ReasonRedactor().describe(new IOException(text))));
   }
 
   @Test
@@ -305,22 +307,27 @@ final class FactsTest {
   }
 
   @Test
-  void theProgramCanKeepCodesOrAllFactsOut() {
-    client.typeOnlyReasons(true);
-    assertEquals("[{status:402}]", factsOf(new Refusal(402, "card_declined")));
+  void onlyAChosenClassKeepsFactsOut() {
+    for (boolean typeOnly : List.of(false, true)) {
+      client.typeOnlyReasons(typeOnly);
+      assertEquals(
+          "[{status:402,codes:[card_declined,Refusal]}]",
+          factsOf(new Refusal(402, "card_declined")));
+    }
     client.classify(error -> "mine");
     assertEquals("[]", factsOf(new Refusal(402, "card_declined")));
   }
 
   @Test
   void timesShareAnEntryAndPauseNothing() {
-    client.typeOnlyReasons(true);
     Throwable[] errors = {
       new Refusal(403, "").with("RETRY-AFTER", "7"),
       new Refusal(403, "").with("Retry-After", "soon"),
       new Refusal(403, "").with("Retry-After-Ms", "250.2")
     };
-    assertEquals("[{status:403},{status:403,retry_after_ms:250,failures:2}]", factsOf(errors));
+    assertEquals(
+        "[{status:403,codes:[Refusal]},{status:403,codes:[Refusal],retry_after_ms:250,failures:2}]",
+        factsOf(errors));
     assertFalse(itemsOf(errors).get(0).has("retry_after_ms"));
   }
 

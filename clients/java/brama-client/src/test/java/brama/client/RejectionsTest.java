@@ -13,10 +13,12 @@ import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
 import brama.client.internal.base.Log;
 import brama.client.internal.base.Threads;
+import brama.client.internal.outcome.Cause;
 import brama.client.internal.outcome.ReasonRedactor;
 import brama.client.junit.BramaExtension;
 import java.io.ByteArrayInputStream;
 import java.io.ByteArrayOutputStream;
+import java.io.IOException;
 import java.io.ObjectInputStream;
 import java.io.ObjectOutputStream;
 import java.time.Duration;
@@ -41,6 +43,7 @@ import org.junit.jupiter.api.extension.ExtendWith;
 final class RejectionsTest {
   private static final Logger LOGGER = Logger.getLogger("brama");
   private static final String OPEN = "(open): its calls have failed, or somebody has opened it";
+  private static final String LAST = ". The last failure in this process: ";
 
   private final List<String> lines = new CopyOnWriteArrayList<>();
   private final Handler handler =
@@ -108,10 +111,33 @@ final class RejectionsTest {
     }
     awaitLines(
         List.of(
-            "WARNING the circuit logged rejects calls " + OPEN,
+            "WARNING the circuit logged rejects calls " + OPEN + LAST + "PRIVATE",
             "INFO the circuit logged admits calls again"));
     assertEquals("down", events.take().condition());
     assertEquals("healthy", events.take().condition());
+  }
+
+  @Test
+  void theLogHasTheCleanedTextThatTheReasonLacks(BramaClient client) throws Exception {
+    Circuit circuit = client.circuitBuilder("logged").policy(Policy.empty().maxAttempts(2)).build();
+    circuit.acquire().fail(new IOException("the first"));
+    circuit.acquire().fail(new IOException("login of ann: password=hunter2\nsecond line"));
+    assertEquals("IOException", rejection(circuit).rejection().reason());
+    awaitLines(
+        List.of(
+            "WARNING the circuit logged rejects calls "
+                + OPEN
+                + LAST
+                + "IOException: login of ann: password=***"));
+  }
+
+  @Test
+  void anOldFailureExplainsNoRejection() throws Exception {
+    var log = new RejectionLog(new Log(new Threads(), new ReasonRedactor()));
+    var entry = new RejectionLog.Entry(new CircuitName("", "logged"));
+    entry.onFailure(new Cause("IOException", "long ago", "", null), 0);
+    log.note(entry, RejectionKind.OPEN, "why", 61 * Clock.SECOND);
+    awaitLines(List.of("WARNING the circuit logged rejects calls (open): why"));
   }
 
   @Test

@@ -65,8 +65,7 @@ final class VectorsTest {
   }
 
   private static void search(Json vector) {
-    Json facts =
-        Json.parse(Json.write(Chains.inError(errorOf(vector.object("error")), true).encode()));
+    Json facts = Json.parse(Json.write(Chains.inError(errorOf(vector.object("error"))).encode()));
     removeTypes(facts);
     assertEquals(vector.object("facts"), facts);
   }

@@ -56,7 +56,7 @@ public class BramaClientAutoConfiguration {
               .flushAtExit(false)
               .endpoints(properties.endpoints().toArray(String[]::new))
               .followDeployment(!Boolean.FALSE.equals(properties.followDeployment()))
-              .typeOnlyReasons(properties.reasons() == BramaProperties.Reasons.TYPE);
+              .typeOnlyReasons(properties.reasons() != BramaProperties.Reasons.TEXT);
       text(properties.service())
           .or(() -> text(environment.getProperty("spring.application.name")))
           .ifPresent(builder::service);

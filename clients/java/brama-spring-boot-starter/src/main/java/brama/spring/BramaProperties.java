@@ -68,7 +68,7 @@ public record BramaProperties(
   public enum Reasons {
     /** The first line of the exception's message, without the secrets that patterns find. */
     TEXT,
-    /** Only the type of the exception. */
+    /** The type of the exception and its codes, such as an HTTP status. The default. */
     TYPE
   }
 

@@ -17,6 +17,9 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.net.Socket;
+import org.springframework.http.HttpStatus;
+import org.springframework.web.server.ResponseStatusException;
 import brama.client.BramaClient;
 import brama.client.Mode;
 import brama.integration.Link.Condition;
@@ -277,6 +280,37 @@ class AdapterTest {
     } finally {
       server.stop(0);
     }
+  }
+
+  @Test
+  @SuppressWarnings("removal") // Spring Boot 4.2 deprecates RestTemplate, which programs still use.
+  void noTextOfAnErrorLeavesTheProcess() throws Exception {
+    start(config -> config.slidingWindowSize(100).recordResult("MARKER"::equals));
+    try (var deaf = new Socket()) {
+      // The port belongs to this test, and nothing listens on it.
+      deaf.bind(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0));
+      String url = "http://127.0.0.1:" + deaf.getLocalPort() + "/botMARKER";
+      Mono<String> reactive = WebClient.create(url).get().retrieve().bodyToMono(String.class);
+      List<Runnable> requests =
+          List.of(
+              () -> Feign.builder().target(Account.class, url).read(URI.create(url)),
+              () -> RestClient.create().get().uri(url).retrieve().body(String.class),
+              () -> new RestTemplate().getForObject(url, String.class),
+              reactive::block,
+              () -> Mono.whenDelayError(reactive, reactive).block());
+      for (Runnable request : requests) {
+        assertThrows(RuntimeException.class, () -> breaker.executeRunnable(request));
+        assertTrue(client.flush());
+        String reason = Cluster.status(SCOPE, name).data().get("last_reason").toString();
+        assertTrue(reason.matches("\\S+: (ECONNREFUSED|caused by ConnectException)"), reason);
+      }
+    }
+    breaker.onError(0, NANOSECONDS, new ResponseStatusException(HttpStatus.BAD_GATEWAY, "MARKER"));
+    assertReasonIsStatus(502);
+    breaker.executeSupplier(() -> "MARKER");
+    assertTrue(client.flush());
+    assertEquals(7, Cluster.status(SCOPE, name).failures());
+    assertFalse(link.traffic().contains("MARKER"));
   }
 
   interface Account {

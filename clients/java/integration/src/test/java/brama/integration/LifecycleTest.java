@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.util.concurrent.TimeUnit;
 import brama.client.BramaClient;
 import brama.client.Mode;
 import brama.client.State;
@@ -68,6 +69,22 @@ class LifecycleTest {
     @Bean
     BramaClientCustomizer rareReports() {
       return builder -> builder.reportInterval(Duration.ofMinutes(1));
+    }
+  }
+
+  @Test
+  void onlyAPropertySendsTheTextOfAnError() throws Exception {
+    try (var usual = Instance.withoutWeb(Plain.class, ENDPOINTS, "brama.scope=types");
+        var texts =
+            Instance.withoutWeb(Plain.class, ENDPOINTS, "brama.scope=texts", "brama.reasons=text")) {
+      for (Instance instance : List.of(usual, texts)) {
+        instance.breaker("bank").onError(0, TimeUnit.SECONDS, new IllegalStateException("ann"));
+        assertTrue(instance.client().flush());
+      }
+      assertEquals(
+          "IllegalStateException", Cluster.status("types", "bank").data().get("last_reason"));
+      assertEquals(
+          "IllegalStateException: ann", Cluster.status("texts", "bank").data().get("last_reason"));
     }
   }
 

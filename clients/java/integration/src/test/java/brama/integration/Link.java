@@ -1,5 +1,7 @@
 package brama.integration;
 
+import java.io.ByteArrayOutputStream;
+import java.nio.charset.StandardCharsets;
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
@@ -20,6 +22,7 @@ final class Link implements AutoCloseable {
   private final ServerSocket listener = new ServerSocket(0, 50, InetAddress.getLoopbackAddress());
   private final ExecutorService threads = Executors.newCachedThreadPool();
   private final Set<Socket> sockets = ConcurrentHashMap.newKeySet();
+  private final ByteArrayOutputStream traffic = new ByteArrayOutputStream();
   private volatile Condition condition;
 
   Link(Condition first) throws IOException {
@@ -29,6 +32,11 @@ final class Link implements AutoCloseable {
 
   String endpoint() {
     return "127.0.0.1:" + listener.getLocalPort();
+  }
+
+  /** Returns all that has passed, in both directions. */
+  String traffic() {
+    return traffic.toString(StandardCharsets.UTF_8);
   }
 
   void set(Condition next) throws IOException {
@@ -70,6 +78,7 @@ final class Link implements AutoCloseable {
         if (condition == Condition.DOWN) {
           break;
         }
+        traffic.write(buffer, 0, size);
         to.getOutputStream().write(buffer, 0, size);
       }
     }

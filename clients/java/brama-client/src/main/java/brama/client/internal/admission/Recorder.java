@@ -252,6 +252,7 @@ public final class Recorder {
     // calls have shown without the cluster, to report a recovery later.
     if (failure != null) {
       ticket.onFailed(now);
+      gate.rejections.onFailure(failure, now);
       gate.offlineCalls.onFailure(now);
     } else if (!wasSlow) {
       gate.offlineCalls.onSuccess(ticket, now);

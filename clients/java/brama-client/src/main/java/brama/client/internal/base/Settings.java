@@ -92,7 +92,7 @@ public final class Settings {
     reportInterval = Checks.nanos(options.reportInterval);
     unreachableAfter = Checks.nanos(options.unreachableAfter);
     onUnreachable = options.onUnreachable;
-    String reasons = variable(options, "REASONS", "text");
+    String reasons = variable(options, "REASONS", "type");
     Checks.require(reasons.matches("text|type"), "BRAMA_REASONS must be text or type");
     typeOnlyReasons = requireNonNullElse(options.typeOnlyReasons, reasons.equals("type"));
     followDeployment = options.followDeployment;

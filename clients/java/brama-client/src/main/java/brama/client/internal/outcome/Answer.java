@@ -3,6 +3,7 @@ package brama.client.internal.outcome;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import brama.client.internal.base.Checks;
+import brama.client.internal.base.Throwables;
 import java.io.FileNotFoundException;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -45,6 +46,10 @@ final class Answer {
   private static final List<String> MILLISECONDS = names("retryafterms retryaftermillis");
   private static final List<String> SECONDS =
       names("retryafter retryafterseconds retryafterduration");
+
+  /** Its {@code reason} is a text for people. */
+  private static final String WITH_FREE_REASON =
+      "org.springframework.web.server.ResponseStatusException";
 
   private static final Pattern CODE = Pattern.compile("[A-Za-z][A-Za-z0-9_.-]{0,63}");
 
@@ -119,12 +124,23 @@ final class Answer {
         // The name of an HTTP status is no code, nor is the `type` of an envelope.
         boolean isStatus = value != null && name.equals("status") && statusOf(value) != 0;
         String code = isStatus ? "" : textOf(value);
-        if (isCode(code) && !code.equals("error") && !codes.contains(code)) {
+        if (isCode(code)
+            && !code.equals("error")
+            && !codes.contains(code)
+            && !(value instanceof String text && isMessage(holder, name, text))) {
           codes.add(code);
         }
       }
     }
     return codes;
+  }
+
+  /** A message of one word has the form of a code, and can be a name or a token. */
+  private static boolean isMessage(Object holder, String name, String text) {
+    return (name.equals("reason") || name.equals("error"))
+        && holder instanceof Throwable error
+        && (Throwables.messageOf(error).equals(text)
+            || ChainLink.typesOf(error).contains(WITH_FREE_REASON));
   }
 
   @Nullable Duration retryAfter() {

@@ -5,10 +5,12 @@ import java.time.Duration;
 import org.jspecify.annotations.Nullable;
 
 /**
- * A failure as it counts. Few reasons are ever sent, so a failing call does not pay for making one.
+ * A failure as it counts. It keeps no error alive. Few texts are ever sent or logged, so a failing
+ * call does not pay for cleaning one.
  *
  * @param type the type of the error, which goes before the text; or empty
  * @param text can have secrets, so only {@link #reason} leaves the process
+ * @param parts what the reason has in place of the text, which can be empty; null to send the text
  * @param errorClass fits into a report; empty for none
  * @param retryAfter positive
  * @param isTimeout whether lost time can excuse it, also if a rule gives it another class
@@ -17,16 +19,17 @@ import org.jspecify.annotations.Nullable;
 public record Cause(
     String type,
     String text,
+    @Nullable String parts,
     String errorClass,
     @Nullable Duration retryAfter,
     boolean isTimeout,
     @Nullable Facts facts) {
   public Cause(String type, String text, String errorClass, @Nullable Duration retryAfter) {
-    this(type, text, errorClass, retryAfter, errorClass.equals(Failure.TIMEOUT), null);
+    this(type, text, null, errorClass, retryAfter, errorClass.equals(Failure.TIMEOUT), null);
   }
 
   Cause with(@Nullable Facts found) {
-    return new Cause(type, text, errorClass, retryAfter, isTimeout, found);
+    return new Cause(type, text, parts, errorClass, retryAfter, isTimeout, found);
   }
 
   /** Returns the failure with those facts that a report has. See {@link Facts#beside}. */
@@ -34,8 +37,18 @@ public record Cause(
     return with((facts == null ? Facts.NONE : facts).beside(errorClass, took));
   }
 
+  /** Returns what the fleet may read. */
   public String reason() {
-    String separator = type.isEmpty() || text.isEmpty() ? "" : ": ";
-    return Reason.clean(type + separator + Databases.withoutRedisArguments(Reason.firstLine(text)));
+    // Parts have no secrets, and cleaning would take "ExpiredToken: " for the label of one.
+    return parts == null ? cleanText() : withType(parts);
+  }
+
+  /** Returns the type and the text without known secrets, for the log of this process. */
+  public String cleanText() {
+    return Reason.clean(withType(Databases.withoutRedisArguments(Reason.firstLine(text))));
+  }
+
+  private String withType(String rest) {
+    return type.isEmpty() || rest.isEmpty() ? type + rest : type + ": " + rest;
   }
 }

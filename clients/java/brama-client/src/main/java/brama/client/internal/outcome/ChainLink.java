@@ -63,7 +63,7 @@ final class ChainLink {
   }
 
   /** Returns the facts of the chain that ends here, or of each kind of item of a bulk request. */
-  List<Chain> chains(boolean withCodes) {
+  List<Chain> chains() {
     ChainLink answer = find(link -> link.hasStatusOrGrpcCode() || !link.sqlstate.isEmpty());
     if (answer == null) {
       answer = find(link -> !link.codes.isEmpty() || link.retryAfter != null);
@@ -73,7 +73,7 @@ final class ChainLink {
     var chain =
         new Chain(
             answer.status,
-            withCodes ? answer.codesWithWrappers() : List.of(),
+            answer.codesWithWrappers(),
             answer.sqlstate,
             find(link -> link.isFatal) != null,
             withTypes ? types() : List.of(),

@@ -16,7 +16,6 @@ public final class Chains {
   private static final int MAX_MEMBERS = 8;
   private static final int MAX_ERRORS = 512;
 
-  private final boolean withCodes;
   private final List<Chain> chains = new ArrayList<>();
 
   /** The errors around the current one. */
@@ -25,13 +24,11 @@ public final class Chains {
   private int visited;
   private boolean reachedLimit;
 
-  private Chains(boolean withCodes) {
-    this.withCodes = withCodes;
-  }
+  private Chains() {}
 
-  public static Facts inError(Throwable error, boolean withCodes) {
+  public static Facts inError(Throwable error) {
     try {
-      var search = new Chains(withCodes);
+      var search = new Chains();
       search.visit(error, null);
       return search.facts();
     } catch (Throwable broken) {
@@ -66,7 +63,7 @@ public final class Chains {
       var link = new ChainLink(error, outer);
       Throwable cause = error.getCause();
       if (cause == null || path.contains(cause)) {
-        link.chains(withCodes).forEach(this::add);
+        link.chains().forEach(this::add);
       } else {
         visit(cause, link);
       }

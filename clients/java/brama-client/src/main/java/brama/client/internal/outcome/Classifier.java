@@ -110,21 +110,27 @@ public final class Classifier {
     }
     boolean isTimeout =
         chosen == null ? kind == FailureKind.TIMEOUT : chosen.equals(Failure.TIMEOUT);
-    String text = choose("reason", reason, error);
-    Facts facts = chosen != null ? null : Chains.inError(error, !typeOnlyReasons);
-    return text != null
-        ? new Cause("", text, errorClass, null, isTimeout, facts)
-        : new Cause(type, textOf(error, status, facts), errorClass, null, isTimeout, facts);
+    String stated = choose("reason", reason, error);
+    Facts facts = chosen != null ? null : Chains.inError(error);
+    if (stated != null) {
+      return new Cause("", stated, null, errorClass, null, isTimeout, facts);
+    }
+    // The report of a chosen class has no facts, but its reason can need them.
+    Facts found = facts;
+    String parts = null;
+    if (typeOnlyReasons) {
+      found = facts != null ? facts : Chains.inError(error);
+      parts = ReasonParts.of(error, found);
+    }
+    String text = Reason.firstLine(textOf(error, status, found));
+    return new Cause(type, text, parts, errorClass, null, isTimeout, facts);
   }
 
   /**
    * Libraries put the body of a response or a refused value into the message, and wrappers repeat
-   * that. {@code facts} is null if the program has chosen the class.
+   * that. {@code facts} is null if nothing has needed them yet.
    */
-  private String textOf(Throwable error, int status, @Nullable Facts facts) {
-    if (typeOnlyReasons) {
-      return "";
-    }
+  private static String textOf(Throwable error, int status, @Nullable Facts facts) {
     String message = HttpErrors.isFromParser(error) ? "" : Throwables.messageOf(error);
     if (status != 0) {
       boolean hides = message.isEmpty() || HttpErrors.canQuoteBody(error, message);
@@ -132,13 +138,13 @@ public final class Classifier {
     } else if (!WrongRequests.canBeIn(error)) {
       return message;
     }
-    String text = WrongRequests.textOf(error, facts != null ? facts : Chains.inError(error, false));
+    String text = WrongRequests.textOf(error, facts != null ? facts : Chains.inError(error));
     return text != null ? text : Databases.withoutDocuments(Reason.firstLine(message));
   }
 
   public Cause describe(Failure failure) {
     String errorClass = Reason.className(requireNonNullElse(failure.errorClass(), ""));
-    String text = typeOnlyReasons ? errorClass : requireNonNullElse(failure.reason(), "");
+    String text = requireNonNullElse(failure.reason(), "");
     Duration wait = failure.retryAfter();
     return new Cause("", text, errorClass, wait == null || Checks.nanos(wait) == 0 ? null : wait);
   }

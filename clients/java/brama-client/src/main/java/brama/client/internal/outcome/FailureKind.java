@@ -136,11 +136,6 @@ public enum FailureKind {
     return requireNonNullElse(Grpc.codeOf(error), typeOf(error));
   }
 
-  /** Returns the type and the message, without secrets. */
-  public static String textOf(Throwable error) {
-    return new Cause(typeOf(error), Throwables.messageOf(error), "", null).reason();
-  }
-
   /** Returns whether a pool has refused at once or, if {@code orTimedOut}, after a wait. */
   private static boolean isFromFullPool(Throwable error, boolean orTimedOut) {
     return switch (typeOf(error)) {

@@ -6,6 +6,7 @@ import static brama.client.internal.base.Clock.SECOND;
 import brama.client.CircuitName;
 import brama.client.internal.base.Json;
 import brama.client.internal.base.Log;
+import brama.client.internal.outcome.Cause;
 import java.lang.System.Logger.Level;
 import java.util.LinkedHashSet;
 import java.util.Set;
@@ -31,6 +32,11 @@ public final class RejectionLog {
   /** The lines of a client in one period. Further changes are counted. */
   private static final int MAX_LINES = 20;
 
+  /** An older failure is too unlikely to explain a rejection. */
+  private static final long RECENT = 60 * SECOND;
+
+  private record LastFailure(Cause failure, long at) {}
+
   /** The rejections of one circuit. */
   public static final class Entry {
     private final CircuitName circuit;
@@ -39,6 +45,7 @@ public final class RejectionLog {
     private volatile @Nullable RejectionKind cause;
 
     private volatile String explanation = "";
+    private volatile @Nullable LastFailure last;
 
     /** Whether the log says that calls are rejected. */
     private boolean logged;
@@ -55,6 +62,17 @@ public final class RejectionLog {
 
     public boolean rejects() {
       return cause != null;
+    }
+
+    /** Keeps a failure for the next line, because its text is in no report. */
+    public void onFailure(Cause failure, long now) {
+      last = new LastFailure(failure, now);
+    }
+
+    private String describeLastFailure(long now) {
+      LastFailure known = last;
+      String text = known == null || now - known.at > RECENT ? "" : known.failure.cleanText();
+      return text.isEmpty() ? "" : ". The last failure in this process: " + text;
     }
   }
 
@@ -134,9 +152,8 @@ public final class RejectionLog {
     if (cause == null) {
       log.write(Level.INFO, circuit + " admits calls again");
     } else {
-      log.write(
-          Level.WARNING,
-          circuit + " rejects calls (" + Json.nameOf(cause) + "): " + entry.explanation);
+      String why = entry.explanation + entry.describeLastFailure(now);
+      log.write(Level.WARNING, circuit + " rejects calls (" + Json.nameOf(cause) + "): " + why);
     }
     return true;
   }

@@ -1,0 +1,132 @@
+package brama.client.internal.outcome;
+
+import brama.client.internal.base.Throwables;
+import brama.client.internal.outcome.Facts.Chain;
+import java.io.IOException;
+import java.net.ConnectException;
+import java.nio.channels.ClosedChannelException;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.StringJoiner;
+import java.util.function.Function;
+
+/**
+ * Says what has failed without a word of the error's text: "Reasons" in protocol.md. A group has
+ * each part of the first member that has it.
+ */
+final class ReasonParts {
+  private static final int MAX_ERRORS = 32;
+
+  /** The JVM has no errno. It puts the text of the C library into its messages. */
+  private static final List<Map.Entry<String, String>> ERRNOS =
+      List.of(
+          Map.entry("Connection refused", "ECONNREFUSED"),
+          Map.entry("Connection reset", "ECONNRESET"),
+          Map.entry("Connection timed out", "ETIMEDOUT"),
+          Map.entry("Broken pipe", "EPIPE"),
+          Map.entry("No route to host", "EHOSTUNREACH"),
+          Map.entry("Network is unreachable", "ENETUNREACH"),
+          Map.entry("Cannot assign requested address", "EADDRNOTAVAIL"),
+          Map.entry("Too many open files", "EMFILE"));
+
+  private static final Set<Class<?>> GENERAL_TYPES =
+      Set.of(Throwable.class, Exception.class, RuntimeException.class, Error.class);
+
+  private ReasonParts() {}
+
+  /** Returns what follows the type in the reason of the error, or "". */
+  static String of(Throwable error, Facts facts) {
+    var errors = new ArrayList<Throwable>();
+    collect(error, errors);
+    String type = FailureKind.typeOf(error);
+    var parts = new StringJoiner(", ");
+    addFirst(parts, facts.chains(), chain -> labelled("HTTP status ", chain.status()));
+    addFirst(
+        parts,
+        facts.chains(),
+        chain -> chain.sqlstate().isEmpty() ? "" : "SQLSTATE " + chain.sqlstate());
+    addFirst(parts, facts.chains(), chain -> labelled("error ", chain.number()));
+    addFirst(parts, facts.chains(), chain -> codeOf(chain, type));
+    addFirst(parts, errors, ReasonParts::errnoOf);
+    if (parts.length() > 0) {
+      return parts.toString();
+    }
+    String innermost = innermostType(errors);
+    return innermost.equals(type) ? "" : "caused by " + innermost;
+  }
+
+  /** Lists the error, and then its members or its causes. */
+  private static void collect(Throwable error, List<Throwable> errors) {
+    if (errors.size() == MAX_ERRORS) {
+      return;
+    }
+    errors.add(error);
+    try {
+      List<Throwable> members = Groups.membersOf(error);
+      for (Throwable member : members) {
+        if (errors.size() < MAX_ERRORS && !Groups.isLeftOut(member)) {
+          collect(member, errors);
+        }
+      }
+      Throwable cause = members.isEmpty() ? error.getCause() : null;
+      if (cause != null) {
+        collect(cause, errors);
+      }
+    } catch (Throwable broken) {
+      // The errors so far still give a reason.
+    }
+  }
+
+  private static <T> void addFirst(StringJoiner parts, List<T> sources, Function<T, String> read) {
+    for (T source : sources) {
+      String part = read.apply(source);
+      if (!part.isEmpty()) {
+        parts.add(part);
+        return;
+      }
+    }
+  }
+
+  private static String labelled(String label, int number) {
+    return number == 0 ? "" : label + number;
+  }
+
+  private static String codeOf(Chain chain, String type) {
+    for (String code : chain.codes()) {
+      if (!type.equals(code) && !type.endsWith("$" + code)) {
+        return code;
+      }
+    }
+    return "";
+  }
+
+  private static String errnoOf(Throwable error) {
+    // Channels throw the plain type. The message of any other type can quote a body.
+    if (error.getClass() != IOException.class && !FailureKind.isOfNetwork(error)) {
+      return "";
+    }
+    String message = Reason.firstLine(Throwables.messageOf(error));
+    for (var errno : ERRNOS) {
+      if (message.contains(errno.getKey())) {
+        return errno.getValue();
+      }
+    }
+    return "";
+  }
+
+  private static String innermostType(List<Throwable> errors) {
+    for (int index = errors.size() - 1; index > 0; index--) {
+      Throwable error = errors.get(index);
+      // The JDK's HttpClient tries a refused connection again, on the channel that it has closed.
+      boolean hidesRefusal =
+          error instanceof ClosedChannelException
+              && errors.get(index - 1) instanceof ConnectException;
+      if (!hidesRefusal && !GENERAL_TYPES.contains(error.getClass())) {
+        return FailureKind.typeOf(error);
+      }
+    }
+    return FailureKind.typeOf(errors.get(0));
+  }
+}
