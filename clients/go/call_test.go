@@ -98,7 +98,7 @@ func TestOnlyTheFirstEndOfACallCounts(t *testing.T) {
 
 func TestRejections(t *testing.T) {
 	circuit := standalone(t, Settings{Policy: Policy{MaxAttempts: 1, Expiry: time.Hour}})
-	circuit.Do(background, func(context.Context) error { return errors.New("down: password=hunter2") })
+	circuit.Do(background, func(context.Context) error { return &Failure{Reason: "down: password=hunter2"} })
 	err := circuit.Do(background, succeed)
 	matches(t, err, ErrRejected)
 	matches(t, err, ErrOpenState)

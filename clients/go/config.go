@@ -62,10 +62,10 @@ type Config struct {
 	// By default, all cancelled calls are ignored.
 	DropLimit time.Duration
 	// Classify and Reason choose the class and the reason of a failure, or return "" for the usual
-	// one. The class of a [Failure] goes first. A reason still loses its secrets.
+	// one. What a [Failure] states goes first. A reason still loses its secrets.
 	Classify, Reason func(err error) string
 	// Reasons says what the fleet reads about an error without a chosen reason (BRAMA_REASONS). The
-	// default is ReasonsText.
+	// default is ReasonsType.
 	Reasons Reasons
 
 	// OnCall follows each call that was counted or rejected, in the goroutine that ends the call.
@@ -86,8 +86,8 @@ type Reasons string
 
 // The values of [Config.Reasons].
 const (
-	ReasonsText Reasons = "text" // The first line of its text, without secrets.
-	ReasonsType Reasons = "type" // Its first exported type, or else its class. No error code is sent.
+	ReasonsText Reasons = "text" // The first line of its text, without the secrets that the client finds.
+	ReasonsType Reasons = "type" // Its type with its status, errno or code, and nothing of its text.
 )
 
 // Unreachable says how a client decides without the cluster.
@@ -128,7 +128,7 @@ func (c Config) complete() (Config, error) {
 			return c, base.ConfigError("%s must be On or Off, not %d", s.name, *s.value)
 		}
 	}
-	c.Reasons = cmp.Or(c.Reasons, Reasons(os.Getenv("BRAMA_REASONS")), ReasonsText)
+	c.Reasons = cmp.Or(c.Reasons, Reasons(os.Getenv("BRAMA_REASONS")), ReasonsType)
 	if c.Reasons != ReasonsText && c.Reasons != ReasonsType {
 		return c, base.ConfigError("Reasons and BRAMA_REASONS must be text or type, not %q", c.Reasons)
 	}

@@ -34,10 +34,9 @@ type Status struct {
 	Shedding *Shedding `json:"shedding"`
 	// Data has all fields of the message Circuit in types.proto. It is nil without a cluster.
 	Data json.RawMessage `json:"-"`
-	// Condition is empty with nodes before 0.10.0.
+	// Condition says how the circuit is doing.
 	Condition Condition `json:"condition"`
-	// ReplicatedCondition is the condition that events tell, so it is never ConditionFailing. It is
-	// empty with nodes before 0.11.0.
+	// ReplicatedCondition is the condition that events tell, so it is never ConditionFailing.
 	ReplicatedCondition Condition `json:"replicated_condition"`
 }
 

@@ -109,7 +109,7 @@ func (d declaration) with(settings *Settings, standalone bool) (declaration, err
 		r.Policy = base.Encode(encoded)
 	}
 	policy := d.policy
-	r.IsAdaptive, r.Classes = policy.Adaptive == On, policy.classRules()
+	r.Classes = policy.classRules()
 	r.OfflineRules = func(defaults admission.OfflineRules) admission.OfflineRules {
 		return policy.offlineRules(defaults, standalone)
 	}

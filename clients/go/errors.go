@@ -123,11 +123,14 @@ type Failure struct {
 	Class string
 	// RetryAfter is when the dependency wants the next call. See [Policy.HonorRetryAfter].
 	RetryAfter time.Duration
+	// Reason is what the whole fleet can read about the failure, without the secrets that the client
+	// finds in it. If it is empty, the client derives it from Err: see [Config.Reasons].
+	Reason string
 }
 
 func (f *Failure) Error() string {
 	if f.Err == nil {
-		return "the call has failed"
+		return cmp.Or(f.Reason, "the call has failed")
 	}
 	return f.Err.Error()
 }
@@ -147,9 +150,9 @@ func (e *StatusError) StatusCode() int { return e.Code }
 func init() {
 	outcome.Recognize(outcome.OwnErrors{
 		Failure: reflect.TypeFor[*Failure](), Rejection: reflect.TypeFor[*RejectedError](),
-		ReadFailure: func(err error) (string, time.Duration) {
+		ReadFailure: func(err error) (string, string, time.Duration) {
 			known := err.(*Failure)
-			return known.Class, known.RetryAfter
+			return known.Reason, known.Class, known.RetryAfter
 		},
 		ReadRejection: func(err error) base.Name {
 			known := err.(*RejectedError)

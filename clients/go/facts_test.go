@@ -148,17 +148,17 @@ func TestFactsAreFoundByShapeAndThroughCauses(t *testing.T) {
 	equal(t, int64(unread.Len()), unread.Size())
 }
 
-func TestTheProgramCanKeepFactsAndCodesOutOfReports(t *testing.T) {
+func TestTheProgramCanKeepFactsOutOfReportsOnlyByAClass(t *testing.T) {
 	err := bodyError{statusCode: 404, Body: base.Object{"code": "private"}}
-	equal(t, factsText(t, Config{Reasons: ReasonsType}, err), "404 []")
+	equal(t, factsText(t, Config{Reasons: ReasonsText}, err), "404 [private bodyError]")
 	equal(t, factsText(t, Config{Classify: func(error) string { return "own" }}, err), "")
 	equal(t, factsText(t, Config{Classify: func(error) string { return "" }}, err), "404 [private bodyError]")
 }
 
 func TestEqualFactsShareAnEntryAndTheNewestComesLast(t *testing.T) {
 	after := func(wait time.Duration) error { return &Failure{Err: twilioError{Status: 429}, RetryAfter: wait} }
-	found := reportedFacts(t, Config{Reasons: ReasonsType}, after(time.Second), after(0), after(0), after(time.Minute))
-	equal(t, string(base.Encode(found)), `[[{"failures":2,"status":429},{"failures":2,"status":429,"retry_after_ms":60000}]]`)
+	found := reportedFacts(t, Config{}, after(time.Second), after(0), after(0), after(time.Minute))
+	equal(t, string(base.Encode(found)), `[[{"failures":2,"status":429,"codes":["twilioError"]},{"failures":2,"status":429,"codes":["twilioError"],"retry_after_ms":60000}]]`)
 }
 
 func TestFurtherFactsBeginABoundedNumberOfItems(t *testing.T) {
@@ -258,7 +258,7 @@ func TestOnlyAnAllowedGetterWithoutAStoredValueRuns(t *testing.T) {
 }
 
 func TestAnAdaptiveCircuitReportsHowLongItsFailuresRan(t *testing.T) {
-	circuit := unreported(t, Config{Reasons: ReasonsType}, base.Reporting{Load: true})
+	circuit := unreported(t, Config{}, base.Reporting{Load: true})
 	for index, err := range []error{
 		context.DeadlineExceeded, &Failure{Class: "timeout"}, &StatusError{504}, errBoom, &Failure{Class: "own"},
 	} {

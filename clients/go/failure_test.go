@@ -2,7 +2,6 @@ package brama
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -26,13 +25,15 @@ func TestTheProgramChoosesReasonAndClass(t *testing.T) {
 	equal(t, described(t, ofClient, Settings{Classify: says("")}, errBoom), outcome.Failure{Reason: "of the client\nmore", Class: "client"})
 	equal(t, described(t, ofClient, Settings{Classify: says("a"), Reason: says("b")}, errBoom), outcome.Failure{Reason: "b", Class: "a"})
 	equal(t, described(t, ofClient, Settings{}, &Failure{Class: "own"}).Class, "own")
-	equal(t, described(t, Config{Classify: panics, Reason: panics}, Settings{}, refused), outcome.Failure{Reason: "dial: boom", Class: "net.OpError"})
+	equal(t, described(t, Config{Classify: panics, Reason: panics, Reasons: ReasonsText}, Settings{}, refused), outcome.Failure{Reason: "dial: boom", Class: "net.OpError"})
 
-	t.Setenv("BRAMA_REASONS", "type")
+	equal(t, described(t, ofClient, Settings{}, &Failure{Err: errBoom, Reason: "stated"}).Reason, "stated")
 	equal(t, described(t, Config{}, Settings{}, fmt.Errorf("secret: %w", refused)).Reason, "net.OpError")
 	equal(t, described(t, Config{}, Settings{}, context.DeadlineExceeded).Reason, "timeout")
 	equal(t, described(t, Config{}, Settings{}, errBoom).Reason, "error")
-	equal(t, described(t, Config{Reasons: ReasonsText}, Settings{}, errBoom).Reason, "boom")
+	t.Setenv("BRAMA_REASONS", "text")
+	equal(t, described(t, Config{}, Settings{}, errBoom).Reason, "boom")
+	equal(t, described(t, Config{Reasons: ReasonsType}, Settings{}, errBoom).Reason, "error")
 }
 
 type cycle struct{}
@@ -78,7 +79,8 @@ func TestARuleMatchesByTypeAndByStatus(t *testing.T) {
 		circuit.Do(background, func(context.Context) error { return wrapped })
 		equal(t, status(t, circuit).Totals, Totals{Ignored: 1})
 	}
-	equal(t, described(t, Config{}, Settings{}, wrapped).Reason, "brama.NoSuchKey: HTTP 404 Not Found")
+	equal(t, described(t, Config{}, Settings{}, wrapped).Reason, "url.Error: HTTP status 404, NoSuchKey")
+	equal(t, described(t, Config{Reasons: ReasonsText}, Settings{}, wrapped).Reason, "brama.NoSuchKey: HTTP 404 Not Found")
 }
 
 type LedgerError struct {
@@ -90,6 +92,7 @@ func (e LedgerError) Error() string { return "no ledger: " + e.Err.Error() }
 func (e LedgerError) Unwrap() error { return e.Err }
 
 func TestAnErrorWithAStatusKeepsItsTextIfTheNetworkHasCausedIt(t *testing.T) {
+	t.Setenv("BRAMA_REASONS", "text")
 	_, refused := net.Dial("tcp", unreachableConfig(t).Endpoints[0])
 	equal(t, described(t, Config{}, Settings{}, LedgerError{500, refused}).Reason, "no ledger: "+refused.Error())
 	for _, err := range []error{LedgerError{500, errBoom}, errors.Join(LedgerError{500, refused}, NoSuchKey{})} {
@@ -112,17 +115,13 @@ type changing struct{ text *string }
 func (c changing) Error() string { return *c.text }
 
 func TestAReportHasTheTextThatAnErrorHadInItsCall(t *testing.T) {
+	t.Setenv("BRAMA_REASONS", "text")
 	circuit := connected(t, Settings{Policy: Policy{MaxAttempts: Off}})
 	text := "to http://me:SECRET@bank " + strings.Repeat("x", 100_000)
 	err := &changing{&text}
 	circuit.Do(background, func(context.Context) error { return err })
 	err.text = nil
-	must(t, circuit.client.Flush(background))
-	var found struct {
-		Reason string `json:"last_reason"`
-	}
-	must(t, json.Unmarshal(status(t, circuit).Data, &found))
-	equal(t, found.Reason, "to http://bank")
+	equal(t, lastReason(t, circuit), "to http://bank")
 }
 
 func TestAFailingCallCopiesNoText(t *testing.T) {

@@ -32,7 +32,7 @@ var rooms = map[string]room{
 	"base": {startsGoroutines: true},
 	// It reads the errors and responses of these packages, and connects to nothing.
 	"outcome": {below: []string{"base"}, network: []string{
-		"net.Addr", "net.DNSError", "net.OpError", "net.TCPAddr", "url.Error", "url.PathUnescape",
+		"net.Addr", "net.DNSError", "net.ErrClosed", "net.OpError", "net.TCPAddr", "url.Error", "url.PathUnescape",
 		"http.CanonicalHeaderKey", "http.Header", "http.ParseTime", "http.Response", "http.StatusForbidden", "http.StatusText",
 	}},
 	"admission": {below: []string{"base", "outcome"}},

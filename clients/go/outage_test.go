@@ -31,14 +31,14 @@ func TestAStatusASubscriptionAndTheLogTellTheStopOfAnAdaptiveCircuit(t *testing.
 	callUntil(fail, ConditionDown)
 	eventually(t, "a rejection", func() bool {
 		rejected, ok := circuit.Do(background, fail).(*RejectedError)
-		return ok && rejected.Cause == CauseShedding && rejected.Reason == errBoom.Error()
+		return ok && rejected.Cause == CauseShedding && rejected.Reason == "error"
 	})
 	equal(t, status(t, circuit).Condition, ConditionDown)
 	equal(t, circuit.State(), StateClosed)
 	callUntil(succeed, ConditionHealthy)
 	eventually(t, "the end", func() bool { return strings.Contains(log.String(), "admits calls again") })
 	equal(t, strings.Contains(log.String(), "rejects calls (shedding): the dependency"), true)
-	equal(t, strings.Contains(log.String(), errBoom.Error()), false)
+	equal(t, strings.Contains(log.String(), "The last failure of this process: boom"), true)
 }
 
 func TestAStandaloneClientHasConditionsAndCauses(t *testing.T) {

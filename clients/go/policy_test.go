@@ -1,11 +1,8 @@
 package brama
 
 import (
-	"fmt"
-	"io"
 	"log/slog"
 	"net/http"
-	"net/http/httptest"
 	"reflect"
 	"strings"
 	"testing"
@@ -58,22 +55,6 @@ func TestAStandaloneClientWarnsOnceOfEachOptionThatItIgnores(t *testing.T) {
 	lines := strings.Split(strings.TrimSpace(log.String()), "\n")
 	equal(t, len(lines), 2)
 	equal(t, strings.Contains(lines[0], "option=adaptive") && strings.Contains(lines[1], "option=half_open_successes"), true)
-}
-
-func TestANodeWithoutNotesCausesOneWarningForANewerOption(t *testing.T) {
-	var log lockedBuffer
-	old := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		io.WriteString(w, `{"header": {"cluster_id": "old"}, "has_quorum": true}`)
-	}))
-	defer old.Close()
-	client := newClient(t, Config{
-		Endpoints: []string{old.URL}, Stream: Off, Timeout: waitLimit, Logger: slog.New(slog.NewTextHandler(&log, nil)),
-	})
-	for _, adaptive := range []Switch{On, On, Off} {
-		must(t, client.MustCircuit(Settings{Name: fmt.Sprint(adaptive), Policy: Policy{Adaptive: adaptive}}).Register(background))
-	}
-	must(t, client.Close(background))
-	eventually(t, "one warning", func() bool { return strings.Count(log.String(), "works without Adaptive") == 1 })
 }
 
 func TestASuccessThatCompletesTheRateIsReportedAtOnce(t *testing.T) {

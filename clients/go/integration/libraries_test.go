@@ -81,6 +81,32 @@ func TestTheTimeoutOfThePoolOfRedisIsIgnoredOnlyBesideASuccess(t *testing.T) {
 	if found, _ := circuit.Status(background); found.Totals != (brama.Totals{Successes: 1, Ignored: 1, Failures: 1}) {
 		t.Fatal(found.Totals, err)
 	}
+	if reason := nextReason(circuit); reason != "redis.ErrPoolTimeout" {
+		t.Fatal(reason)
+	}
+}
+
+// nextReason is the reason with which an open circuit rejects a call.
+func nextReason(circuit *brama.Circuit) string {
+	return circuit.Do(background, func(context.Context) error { return nil }).(*brama.RejectedError).Reason
+}
+
+func TestReasonsNameARefusedConnectionAndACode(t *testing.T) {
+	closed, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	must(t, closed.Close())
+	db := redis.NewClient(&redis.Options{Addr: closed.Addr().String(), MaxRetries: -1})
+	defer db.Close()
+	for expected, err := range map[string]error{
+		"net.OpError: ECONNREFUSED": db.Ping(background).Err(),
+		"status.Error: UNAVAILABLE": status.Error(codes.Unavailable, "private"),
+	} {
+		circuit := opensAtOnce(t, nil)
+		circuit.Do(background, func(context.Context) error { return err })
+		if reason := nextReason(circuit); reason != expected {
+			t.Error(reason, err)
+		}
+	}
 }
 
 func TestNoBodyOfAResponseBecomesAReason(t *testing.T) {
@@ -98,7 +124,7 @@ func TestNoBodyOfAResponseBecomesAReason(t *testing.T) {
 	if err := circuit.Do(background, login); !strings.Contains(err.Error(), "IBAN") {
 		t.Fatal(err)
 	}
-	if reason := circuit.Do(background, login).(*brama.RejectedError).Reason; reason != "oauth2.RetrieveError: HTTP 400 Bad Request" {
+	if reason := circuit.Do(background, login).(*brama.RejectedError).Reason; reason != "oauth2.RetrieveError: HTTP status 400" {
 		t.Fatal(reason)
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 
 	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
 // This file has the state of a gate, and keeps its cached decisions current.
@@ -204,6 +205,9 @@ type Gate struct {
 	rejecting bool
 	// What the log has said about the rejections of this circuit.
 	logged loggedCircuit
+	// The last failure of this process, for the log.
+	lastText     outcome.LastText
+	lastFailedAt base.Instant
 }
 
 // A StateListener follows each change of a gate's state. It runs with the lock of that gate held.
@@ -271,7 +275,7 @@ func (g *Gate) refresh(now base.Instant) {
 	// awaitRampEnd sets a timer for another refresh.
 	if g.rejecting && admitsAll {
 		g.rejecting = false
-		g.env.RejectionLog.note(&g.logged, nil, now)
+		g.env.RejectionLog.note(&g.logged, nil, "", now)
 	} else if g.rejecting {
 		g.awaitRampEnd(now)
 	}

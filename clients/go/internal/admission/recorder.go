@@ -324,7 +324,8 @@ func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base
 	// report.Order says that the node also wants the order of successes and failures.
 	i.count(o, count, g.report.Order && i != &w.old)
 	if o.Kind == outcome.Failed {
-		i.rule = rule
+		// A streak reads no clock, so its first failure gives the time.
+		i.rule, g.lastFailedAt = rule, now
 		g.keepFailure(i, o)
 	}
 	if granted.permit != "" {
@@ -352,6 +353,7 @@ func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base
 // from the error, such as a status. A client without a cluster keeps no text, because no report
 // would ever take it away.
 func (g *Gate) keepFailure(i *item, o *outcome.Outcome) {
+	g.lastText.Keep(&o.Failure)
 	if !g.env.Settings.Standalone {
 		i.lastFailure = o.Failure
 	}

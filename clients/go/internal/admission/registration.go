@@ -46,7 +46,7 @@ type Registration struct {
 	Policy   json.RawMessage
 	Metadata map[string]string
 	// Follows says that the policy follows the deployment.
-	Follows, IsAdaptive bool
+	Follows bool
 	// Classes and OfflineRules decide while the cluster does not have the circuit. Classes has the
 	// declared rules for kinds of failures, such as "503". OfflineRules returns the rules of the
 	// offline breaker: the given defaults, overridden by the declared policy.
@@ -91,9 +91,7 @@ func (g *Gate) Wanted() base.WantedCircuit {
 // the age of the process later, by which the cluster tells which process has started last.
 func (g *Gate) registerMessage() *base.CircuitRegistration {
 	r := &g.registration
-	return &base.CircuitRegistration{
-		Policy: r.Policy, Metadata: r.Metadata, Follow: r.Follows && !g.hasFollowed, Adaptive: r.IsAdaptive,
-	}
+	return &base.CircuitRegistration{Policy: r.Policy, Metadata: r.Metadata, Follow: r.Follows && !g.hasFollowed}
 }
 
 // OnRegistered runs after the answer to a registration, and after the views in it. If the circuit

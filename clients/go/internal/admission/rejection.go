@@ -27,6 +27,9 @@ import (
 // A rejected call that has no better hint can be tried again after this time.
 const retrySoon = 100 * time.Millisecond
 
+// An older failure does not explain why rejections begin.
+const recentFailureAge = time.Minute
+
 // A Cause says what has stopped a call. brama.Cause has the same values.
 type Cause string
 
@@ -111,10 +114,18 @@ func (g *Gate) rejectIn(state base.State, cause Cause, reason string, retry Retr
 	if !g.rejecting {
 		now := base.Now()
 		g.rejecting = true
-		g.env.RejectionLog.note(&g.logged, &g.rejection, now)
+		g.env.RejectionLog.note(&g.logged, &g.rejection, g.recentFailure(now), now)
 		g.awaitRampEnd(now)
 	}
 	return nil, 0
+}
+
+// recentFailure is the cleaned text of this process's last failure, or "".
+func (g *Gate) recentFailure(now base.Instant) string {
+	if now.Since(g.lastFailedAt) > recentFailureAge {
+		return ""
+	}
+	return base.Escaped(g.lastText.Cleaned())
 }
 
 // awaitRampEnd causes a refresh at the end of a ramp, so that the log learns of it without a call.

@@ -74,6 +74,8 @@ type loggedCircuit struct {
 	// Whether calls are rejected now, and the first of those rejections.
 	rejects   bool
 	rejection Rejection
+	// The text of the failure that came before it, or "".
+	failure string
 	// Whether the log says that calls are rejected, and whether it names the circuit or counts it.
 	logged, named bool
 	// Before this time, no further line says that the circuit rejects calls.
@@ -82,11 +84,11 @@ type loggedCircuit struct {
 
 // note takes the first rejection of a circuit, or nil when the circuit admits all calls again. It
 // runs no code of the program, so the lock of a Gate may be held.
-func (l *RejectionLog) note(circuit *loggedCircuit, rejection *Rejection, now base.Instant) {
+func (l *RejectionLog) note(circuit *loggedCircuit, rejection *Rejection, failure string, now base.Instant) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if circuit.rejects = rejection != nil; circuit.rejects {
-		circuit.rejection = *rejection
+		circuit.rejection, circuit.failure = *rejection, failure
 	}
 	l.update(circuit, now)
 	l.plan(now)
@@ -124,7 +126,11 @@ func (l *RejectionLog) update(c *loggedCircuit, now base.Instant) {
 	switch {
 	case rejects && c.named:
 		l.room--
-		l.add(slog.LevelWarn, "the circuit %s rejects calls (%s)%s", c.name, c.rejection.Cause, c.rejection.Explanation())
+		why := c.rejection.Explanation()
+		if c.failure != "" {
+			why += ". The last failure of this process: " + c.failure
+		}
+		l.add(slog.LevelWarn, "the circuit %s rejects calls (%s)%s", c.name, c.rejection.Cause, why)
 	case c.named:
 		l.room--
 		l.add(slog.LevelInfo, "the circuit %s admits calls again", c.name)

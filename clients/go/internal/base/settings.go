@@ -12,7 +12,7 @@ type Settings struct {
 	Standalone bool
 	// UsesStream is false if the client polls for its views.
 	UsesStream bool
-	// HidesTexts keeps the texts and the codes of errors out of reports.
+	// HidesTexts keeps the texts of errors out of reasons.
 	HidesTexts    bool
 	OnUnreachable Unreachable
 

@@ -89,8 +89,6 @@ type CircuitRegistration struct {
 	Metadata   map[string]string `json:"metadata,omitempty"`
 	Follow     bool              `json:"follow,omitempty"`
 	ProcessAge Millis            `json:"process_age_ms,omitempty"`
-	// Adaptive says that Policy has this option, which needs feature level 8. It is not sent.
-	Adaptive bool `json:"-"`
 }
 
 type PolicyNote struct {

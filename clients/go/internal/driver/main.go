@@ -271,7 +271,7 @@ func work(ctx context.Context, letter rune, c *command) error {
 		}
 	}
 	if letter == 'f' {
-		return errors.New(c.Error)
+		return &brama.Failure{Reason: c.Error}
 	}
 	return nil
 }
@@ -303,7 +303,7 @@ func (d *driver) end(c *command) {
 	case "success":
 		call.Done(nil)
 	case "failure":
-		call.Done(&brama.Failure{Err: errors.New(c.Reason), Class: c.Class, RetryAfter: c.RetryAfter.duration()})
+		call.Done(&brama.Failure{Reason: c.Reason, Class: c.Class, RetryAfter: c.RetryAfter.duration()})
 	case "cancelled":
 		call.cancel()
 		call.Done(errors.New("the connection was closed"))

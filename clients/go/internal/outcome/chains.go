@@ -22,9 +22,9 @@ type factSearch struct {
 	// A connection or a body has ended. An empty body causes that, too.
 	eof   bool
 	steps int
-	// The search is only for the reason. Outside a database's errors, it reads only causes.
-	isForReason bool
-	refusals    refusals
+	// The search is only for refusals. Outside a database's errors, it reads only causes.
+	isForRefusals bool
+	refusals      refusals
 }
 
 // involvesDependency reports whether an error has a status, a timeout or an error of the network.
@@ -59,7 +59,7 @@ func (s *factSearch) visit(err error) []statement {
 		return s.visitForeign(err)
 	}
 	s.eof = s.eof || err == io.EOF || err == io.ErrUnexpectedEOF
-	said := statement{isAborted: err == context.Canceled || err == base.ErrRejected}
+	said := statement{names: namesOf(err), isAborted: err == context.Canceled || err == base.ErrRejected}
 	if known := sentinelFacts(err.Error()); known != nil {
 		said.chainFacts = known.chainFacts
 	}
@@ -70,7 +70,7 @@ func (s *factSearch) visitForeign(err error) (chains []statement) {
 	if reflect.TypeOf(err) == publicErrors.Rejection {
 		return []statement{{isAborted: true}}
 	}
-	r := reading{search: s}
+	r := reading{search: s, statement: statement{names: namesOf(err)}}
 	defer func() {
 		if recover() != nil && chains == nil {
 			chains = []statement{r.statement} // A method has panicked. The facts so far still count.

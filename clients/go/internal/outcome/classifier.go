@@ -65,14 +65,10 @@ func (c *Classifier) Classify(ctx context.Context, err error, call EndedCall) Ou
 
 // TimedOut is the outcome of a call that has passed a limit of the client.
 func (c *Classifier) TimedOut(how string, limit time.Duration) Outcome {
-	f := Failure{Reason: fmt.Sprint(how, " ", limit), Class: ClassTimeout}
-	if c.Settings.HidesTexts {
-		f.Reason = ClassTimeout
-	}
-	return Outcome{Kind: Failed, Failure: f}
+	return Outcome{Kind: Failed, Failure: Failure{Reason: fmt.Sprint(how, " ", limit), Class: ClassTimeout}}
 }
 
-// describe allocates only for the functions of the program, and for the errors of SDKs.
+// describe allocates only for the functions of the program, and for errors with a type.
 func (c *Classifier) describe(ctx context.Context, err error, found *findings, reportsLoad bool) Failure {
 	if err == nil {
 		return Failure{Reason: "the call was not successful"}
@@ -84,28 +80,39 @@ func (c *Classifier) describe(ctx context.Context, err error, found *findings, r
 	if f.Class == "" {
 		f.Class, f.TypeClass = found.derivedClass(ctx)
 		if !c.Settings.Standalone {
-			f.Facts = factsOf(err, found, f.Class, c.Settings.HidesTexts, reportsLoad)
+			f.Facts = factsOf(err, found, f.Class, reportsLoad)
 		}
 	}
 	if f.Class != "" {
 		f.Class = base.Cut(f.Class, MaxClassBytes)
 	}
-	switch f.Reason = c.choose(err, c.Reason); {
-	case f.Reason != "":
-	case c.Settings.HidesTexts:
-		f.Reason = cmp.Or(found.typeName, f.Class, "error")
-	case found.hasBody:
-		// The errors of many SDKs have the body of the response in their text.
-		f.Reason = StatusText(found.response)
-		if found.responseType != "" && found.responseType != "brama.StatusError" {
-			f.Reason = found.responseType + ": " + f.Reason
-		}
-	case found.frozen != nil:
-		f.frozen = found.frozen
-	default:
-		f.Reason = cmp.Or(found.textWithoutValues(err), found.text)
+	if f.Reason = found.reason; f.Reason == "" {
+		f.Reason = c.choose(err, c.Reason)
+	}
+	if f.Reason != "" {
+		return f
+	}
+	if c.Settings.HidesTexts {
+		f.Reason = found.typeReason(err, f.Class)
+		f.private, f.frozen = found.textReason(err)
+	} else {
+		f.Reason, f.frozen = found.textReason(err)
 	}
 	return f
+}
+
+// textReason is the error's text without bodies and values, or else an error that can make it.
+func (f *findings) textReason(err error) (string, *frozenError) {
+	switch {
+	case f.hasBody && (f.responseType == "" || f.responseType == statusErrorName):
+		return StatusText(f.response), nil
+	case f.hasBody:
+		// The errors of many SDKs have the body of the response in their text.
+		return f.responseType + ": " + StatusText(f.response), nil
+	case f.frozen != nil:
+		return "", f.frozen
+	}
+	return cmp.Or(f.textWithoutValues(err), f.text), nil
 }
 
 // choose is the first text that a function of the program returns, or "".

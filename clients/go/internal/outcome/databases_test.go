@@ -112,7 +112,7 @@ func failureOf(c Classifier, err error) Failure {
 func reasonText(err error) string { return typeless.Replace(failureOf(Classifier{}, err).Reason) }
 
 func factsText(err error) string {
-	found := searchFacts(err, "", false)
+	found := searchFacts(err, "")
 	encoded := found.encode()
 	removeTypes(&encoded)
 	return typeless.Replace(string(base.Encode(encoded)))

@@ -76,6 +76,7 @@ type statement struct {
 	chainFacts
 	// The plain name of the type that has the status.
 	typeName string
+	names    chainNames
 	// The error has a code of gRPC or Connect, which takes the place of a status.
 	isRPC bool
 	// The error is a cancellation or a rejection, and so says nothing about the dependency.
@@ -89,6 +90,7 @@ func (s *statement) isAnswer() bool { return s.hasStatus() || s.sqlstate != "" }
 // around combines the statement of an error with that of its cause. The innermost answer is that of
 // the dependency. But SDKs spread one answer over several errors, with the same status or none.
 func (s *statement) around(inner statement) statement {
+	inner.names = s.names.around(inner.names)
 	inner.timeout, inner.network = inner.timeout || s.timeout, inner.network || s.network
 	inner.number, inner.fatal = cmp.Or(inner.number, s.number), inner.fatal || s.fatal
 	if !inner.hasStatus() {
@@ -106,7 +108,7 @@ func (s *statement) around(inner statement) statement {
 }
 
 // reported is the part of a whole chain's statement that the cluster gets.
-func (s *statement) reported(hidesCodes bool) chainFacts {
+func (s *statement) reported() chainFacts {
 	f := s.chainFacts
 	if s.hasStatus() {
 		f.types, f.number = "", 0
@@ -115,16 +117,12 @@ func (s *statement) reported(hidesCodes bool) chainFacts {
 		f.codes[maxCodes-1] = ""
 		f.codes.add(s.typeName)
 	}
-	if hidesCodes {
-		f.codes = codeList{}
-	}
 	return f
 }
 
 // factsOf returns nil if the class, which the client has derived, is enough for the cluster.
 // With report.load, facts that repeat the class still carry the duration of the call.
-// It leaves the refusals of its search in found.
-func factsOf(err error, found *findings, class string, hidesCodes bool, reportsLoad bool) *Facts {
+func factsOf(err error, found *findings, class string, reportsLoad bool) *Facts {
 	if class == ClassTimeout || found.frozen != nil {
 		return nil
 	}
@@ -133,8 +131,7 @@ func factsOf(err error, found *findings, class string, hidesCodes bool, reportsL
 	}
 	var f Facts
 	if response := found.ofTransport; response == nil {
-		result := searchFacts(err, found.grpcClass, hidesCodes)
-		f, found.refusals, found.isSearched = result.Facts, result.refusals, true
+		f = found.search(err)
 	} else if isStatus(response.StatusCode) {
 		f.status, f.retry = response.StatusCode, retryOfHeader(response.Header)
 	}
@@ -144,33 +141,41 @@ func factsOf(err error, found *findings, class string, hidesCodes bool, reportsL
 	return &Facts{f.chainFacts, f.members}
 }
 
+// search also keeps what the reason needs, so that each getter runs once.
+func (f *findings) search(err error) Facts {
+	result := searchFacts(err, f.grpcClass)
+	f.isSearched, f.refusals, f.deciding = true, result.refusals, f.decidingChain(result.chains)
+	return result.Facts
+}
+
 type searchResult struct {
 	Facts
 	refusals refusals
+	chains   []statement
 }
 
 // searchFacts also takes the gRPC code in the text of err, or "". A wrapper can keep only that
 // text.
-func searchFacts(err error, grpcClass string, hidesCodes bool) searchResult {
+func searchFacts(err error, grpcClass string) searchResult {
 	var s factSearch
 	chains := s.visit(err)
 	if !s.hasGroup {
 		if said := &chains[0]; !said.isAnswer() && grpcClass != "" {
 			said.codes, said.isRPC = codeList{grpcClass}, true
 		}
-		return searchResult{Facts{chainFacts: chains[0].reported(hidesCodes)}, s.refusals}
+		return searchResult{Facts{chainFacts: chains[0].reported()}, s.refusals, chains}
 	}
-	members := distinctMembers(chains, s.isExhausted(), hidesCodes)
+	members := distinctMembers(chains, s.isExhausted())
 	if len(members) == 1 {
-		return searchResult{Facts{chainFacts: members[0]}, s.refusals}
+		return searchResult{Facts{chainFacts: members[0]}, s.refusals, chains}
 	}
-	return searchResult{Facts{members: members}, s.refusals}
+	return searchResult{Facts{members: members}, s.refusals, chains}
 }
 
 // distinctMembers ends with an empty member, which means a failure, if any member is missing.
-func distinctMembers(chains []statement, isPartial bool, hidesCodes bool) (members []chainFacts) {
+func distinctMembers(chains []statement, isPartial bool) (members []chainFacts) {
 	for _, said := range chains {
-		next := said.reported(hidesCodes)
+		next := said.reported()
 		switch index := slices.IndexFunc(members, next.equals); {
 		case said.isAborted:
 		case index >= 0:

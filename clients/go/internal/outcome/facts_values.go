@@ -71,7 +71,7 @@ func (r *reading) readError(err error) {
 
 func (r *reading) readMembers(owner reflect.Value, shape *shape, depth int) {
 	for _, member := range shape.members {
-		isNeeded := !r.search.isForReason || shape.isOfDatabase || member.role == roleCause || member.role == roleWriteErrors
+		isNeeded := !r.search.isForRefusals || shape.isOfDatabase || member.role == roleCause || member.role == roleWriteErrors
 		if !isNeeded || (member.field == nil && shape.isStored(&member, owner)) {
 			continue
 		}

@@ -20,17 +20,19 @@ const (
 // methods must not run in another goroutine.
 type Failure struct {
 	Reason, Class string
-	frozen        *frozenError // If it is set, it has the text in place of Reason.
-	RetryAfter    time.Duration
+	// The text of the error, if Reason lacks it. frozen can make that text later.
+	private    string
+	frozen     *frozenError
+	RetryAfter time.Duration
 	// TypeClass is the name of a type. It replaces Class if the circuit has a rule for it, and does
 	// not ignore Class.
 	TypeClass string
 	Facts     *Facts // nil if the class says all.
 }
 
-// Text is the reason, which still has its secrets.
+// Text is the reason for the fleet, before PublicReason.
 func (f *Failure) Text() string {
-	if f.frozen != nil {
+	if f.Reason == "" && f.frozen != nil {
 		return f.frozen.request.Error()
 	}
 	return f.Reason
@@ -67,4 +69,4 @@ func StatusText(status int) string {
 }
 
 // Shorten replaces the text with its first line, so that a long text can be collected.
-func (f *Failure) Shorten() { f.Reason, f.frozen = firstLine(f.Text()), nil }
+func (f *Failure) Shorten() { f.Reason, f.private, f.frozen = firstLine(f.Text()), "", nil }

@@ -35,7 +35,8 @@ type findings struct {
 	text, typeName string
 	// If frozen is set, it has the text.
 	frozen *frozenError
-	// The class and the retry time of a Failure.
+	// What a brama.Failure states.
+	reason     string
 	class      string
 	retryAfter time.Duration
 	// status comes from a method of an error, and is a class. response can also come from a field.
@@ -53,9 +54,10 @@ type findings struct {
 	hasBody bool
 	// The response that a Transport counts as a failure.
 	ofTransport *http.Response
-	// The search for the facts has run, and has found these refusals.
+	// The search for the facts has run, and has found these refusals and the chain for the reason.
 	isSearched bool
 	refusals   refusals
+	deciding   statement
 
 	inspected int
 }
@@ -194,13 +196,8 @@ func (f *findings) visitForeign(err error) {
 	defer func() { _ = recover() }() // A method of err has panicked. The others still count.
 	switch reflect.TypeOf(err) {
 	case publicErrors.Failure:
-		class, retryAfter := publicErrors.ReadFailure(err)
-		if f.class == "" {
-			f.class = class
-		}
-		if f.retryAfter == 0 {
-			f.retryAfter = retryAfter
-		}
+		reason, class, retryAfter := publicErrors.ReadFailure(err)
+		f.reason, f.class, f.retryAfter = cmp.Or(f.reason, reason), cmp.Or(f.class, class), cmp.Or(f.retryAfter, retryAfter)
 	case publicErrors.Rejection:
 		f.rejectedBy = publicErrors.ReadRejection(err)
 		f.rejection = true

@@ -14,7 +14,7 @@ type OwnErrors struct {
 	Failure, Rejection reflect.Type
 	// ReadFailure and ReadRejection get only errors of their type. They can panic for a nil
 	// pointer.
-	ReadFailure   func(error) (class string, retryAfter time.Duration)
+	ReadFailure   func(error) (reason, class string, retryAfter time.Duration)
 	ReadRejection func(error) (circuit base.Name)
 }
 

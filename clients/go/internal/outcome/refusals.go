@@ -24,7 +24,7 @@ type refusals struct {
 // textWithoutValues returns "" if the error's own text can stay.
 func (f *findings) textWithoutValues(err error) string {
 	if !f.isSearched && reflect.TypeOf(withoutWrappers(err)) != plainType {
-		s := factSearch{isForReason: true}
+		s := factSearch{isForRefusals: true}
 		s.visit(err)
 		f.refusals = s.refusals
 	}

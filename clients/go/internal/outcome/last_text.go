@@ -1,0 +1,28 @@
+package outcome
+
+import (
+	"cmp"
+	"strings"
+)
+
+// A LastText keeps the text of a circuit's last failure for the log of its process. It copies the
+// start of the text into one buffer, so it keeps no body alive, and a failure allocates nothing.
+type LastText struct {
+	start  []byte
+	frozen *frozenError
+}
+
+// Keep replaces the text with that of f.
+func (l *LastText) Keep(f *Failure) {
+	text := strings.TrimLeft(cmp.Or(f.private, f.Reason), " \t\r\n")
+	// By the further byte, firstLine sees that the last word is incomplete.
+	l.start, l.frozen = append(l.start[:0], text[:min(len(text), maxTextBytes+1)]...), f.frozen
+}
+
+// Cleaned is the text without its secrets, or "" before the first failure.
+func (l *LastText) Cleaned() string {
+	if l.frozen != nil {
+		return PublicReason(l.frozen.request.Error())
+	}
+	return PublicReason(string(l.start))
+}
