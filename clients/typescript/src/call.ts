@@ -29,7 +29,7 @@ export class Call {
     if (this.#ticket.running) this.#finisher.end(this.#gate, this.#ticket, "success");
   }
 
-  /** Counts a failure. `reason` is a text or an error. */
+  /** Counts a failure. `reason` is an error, or a text that the whole fleet can read. */
   fail(reason: unknown, { errorClass, retryAfter }: FailureDetails = {}): void {
     if (!this.#ticket.running) return;
     this.#finisher.fail(this.#gate, this.#ticket, reason, { errorClass: errorClass?.toString(), retryAfter });

@@ -45,9 +45,9 @@ export interface CircuitOptions<Args extends unknown[] = []> extends FailureOpti
 /** A circuit with the totals of the whole fleet. */
 export interface Status {
   readonly state: State;
-  /** How the circuit is doing. Nodes before 0.10.0 do not send it. */
+  /** How the circuit is doing. */
   readonly condition?: Condition | undefined;
-  /** The condition that events tell. Nodes before 0.11.0 do not send it. */
+  /** The condition that events tell. */
   readonly replicatedCondition?: Exclude<Condition, "failing"> | undefined;
   /** Consecutive failures. */
   readonly failureCount: number;

@@ -51,7 +51,7 @@ describe("a breaker", () => {
     await assert.rejects(breaker.fire(boom), boom);
     const error = await breaker.fire(7).catch((thrown: unknown) => thrown);
     assert(error instanceof RejectedError && breaker.opened);
-    assert.deepEqual([error.code, error.circuit, error.reason], ["EOPENBREAKER", name, "Error: boom"]);
+    assert.deepEqual([error.code, error.circuit, error.reason], ["EOPENBREAKER", name, "Error"]);
     assert(error.retryAfter !== undefined && error.retryAfter <= 60_000);
     assert.deepEqual(await totals(breaker.circuit), [1, 2, 0, 1]);
   });
@@ -244,10 +244,11 @@ describe("a circuit", () => {
       await assert.rejects(circuit.call(() => work(new RangeError("private"))));
       return circuit.call(String).catch((error: unknown) => (error as RejectedError).reason);
     }
-    assert.equal(await reasonAfter({ reasons: "type" }, {}), "RangeError");
+    assert.equal(await reasonAfter({}, {}), "RangeError");
+    assert.equal(await reasonAfter({ reasons: "text" }, {}), "RangeError: private");
     assert.equal(await reasonAfter({ reason: () => "pwd=a\nb", classify: () => 8 }, {}), "pwd=***");
     assert.equal(await reasonAfter({ reason: () => "client" }, { reason: () => "circuit" }), "circuit");
-    assert.equal(await reasonAfter({}, { reason: () => assert.fail() }), "RangeError: private");
+    assert.equal(await reasonAfter({}, { reason: () => assert.fail() }), "RangeError");
   });
 
   test("tells a hook of each call, and survives it", async () => {

@@ -62,7 +62,7 @@ describe("with a cluster", { concurrency: 3 }, () => {
   });
 
   test("a report has the text that an error had in its call", async (t) => {
-    const circuit = connected(t).circuit("changing", { policy: { maxAttempts: "off" } });
+    const circuit = connected(t, { reasons: "text" }).circuit("changing", { policy: { maxAttempts: "off" } });
     const error = new Error(`to http://me:SECRET@bank ${"x".repeat(100_000)}`);
     await assert.rejects(circuit.call(() => Promise.reject(error)));
     Object.defineProperty(error, "message", { get: () => assert.fail("read after the call") });
@@ -331,20 +331,15 @@ test("while the node hangs, waits leave the callers their time", async (t) => {
   assert.equal(getEventListeners(signal, "abort").length, 0);
 });
 
-test("a node of 0.7.0 causes one warning for a circuit with a newer option", async (t) => {
-  const answer = JSON.stringify({ header: { cluster_id: "old" }, has_quorum: true });
-  const endpoints = await listen(createHttpServer((_, response) => response.end(answer)));
+test("the refusal of a low feature level reaches the log", async (t) => {
+  const detail = "this client needs feature level 7: run `brama cluster upgrade`";
+  const answer = JSON.stringify({ reason: "REFUSED", detail });
+  const endpoints = await listen(createHttpServer((_, response) => response.writeHead(501).end(answer)));
   const warnings: string[] = [];
-  const client = new Client({
-    endpoints,
-    stream: false,
-    logger: { ...logger, warn: (text) => warnings.push(text) },
-    ...PATIENT,
-  });
+  const client = new Client({ endpoints, logger: { ...logger, warn: (text) => warnings.push(text) } });
   t.after(() => client.close(0));
-  for (const adaptive of [true, true, false])
-    await client.circuit(`${adaptive}`, { policy: { adaptive } }).register();
-  assert.match(warnings.join("\n"), /^true works without adaptive.*feature level 8$/);
+  await client.circuit("pay").call(String);
+  await until(() => warnings.some((text) => text.includes(detail)));
 });
 
 test("actions that block for seconds and fail open their circuit", async (t) => {

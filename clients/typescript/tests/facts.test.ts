@@ -113,15 +113,15 @@ test("hostile errors do no harm", () => {
   assert.deepEqual(factsOf(Object.assign(odd, { cause: odd, error: odd })), { status: 400, codes: ["a"] });
 });
 
-test("a class of the program has no facts, and reasons by type have no codes", async () => {
+test("a class of the program has no facts, and the setting for reasons changes none", async () => {
   const declined = error({ status: 402, code: "lost", retryAfterMs: 5 });
   const call = (circuit: Circuit): Promise<never> => circuit.call(() => Promise.reject(declined));
   const entry = { class: "402", failures: 1, status: 402, retry_after_ms: 5 };
   const cases: [Item[], unknown][] = [
     [await itemsOf(call), [{ ...entry, codes: ["lost"] }]],
     [
-      await itemsOf(async (circuit) => (await circuit.acquire()).fail(declined), { reasons: "type" }),
-      [entry],
+      await itemsOf(async (circuit) => (await circuit.acquire()).fail(declined), { reasons: "text" }),
+      [{ ...entry, codes: ["lost"] }],
     ],
     [await itemsOf(call, { classify: () => "own" }), undefined],
     [

@@ -264,9 +264,11 @@ describe("SDKs", () => {
     await assert.rejects(circuit.call(String), { reason: "RateLimitError: HTTP status 429" });
   });
 
-  test("an error with a status keeps its message if the network has caused it", async () => {
+  test("with reasons by text, an error with a status keeps its message if the network has caused it", async () => {
     const url = `http://${HOST}:${await reservePort()}`;
-    const circuit = circuitWith({ maxAttempts: 1 });
+    const logger = { debug: String, info: String, warn: String };
+    const client = new Client({ standalone: true, logger, reasons: "text" });
+    const circuit = client.circuit("ledger", { policy: { maxAttempts: 1 } });
     const wrap = (cause: unknown): never => {
       throw Object.assign(new Error("no ledger", { cause }), { status: 500 });
     };

@@ -403,7 +403,7 @@ function reject(
   const shedding = gate.state.view.shedding?.explanation ?? "";
   const error = new RejectedError(gate.label, state, reason, retryAfter, cause, shedding);
   Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
-  gate.state.onRejection(error.rejectionCause);
+  gate.state.onRejection(error.rejectionCause, now);
   return error;
 }
 

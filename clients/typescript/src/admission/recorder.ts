@@ -183,6 +183,7 @@ export class Recorder {
     // and the wait of other calls for those probes.
     if (state.hold) state.hold.sent = true;
     state.probes.onSent();
+    if (state.lastFailure?.isLarge) state.lastFailure.prepare();
     const taken = outcomes.take(name, state.report, state.view.generation, regular);
     taken.unshift(...this.offline.take(name, this.context.clock.now()));
     // For an adaptive circuit, each item also says how many calls run, and how long they take.
@@ -241,6 +242,12 @@ export class Recorder {
     const sampled = report.share === undefined || ticket.permit !== "" || Math.random() < share;
     const item = this.record(ticket, kind, now, failure);
     if (sampled) item.sampled.add(kind, 1);
+    if (failure) {
+      state.lastFailure = failure;
+      state.lastFailedAt = now;
+      // With a cluster, the next report lets go of a large text.
+      if (this.context.alone && failure.isLarge) failure.prepare();
+    }
     // The dependency has said when to try again, and the cluster wants that at once. An item states
     // only its last failure's time, so `complete` keeps later outcomes out of this one.
     if (failure?.retryAfter && report.retryAfter) {

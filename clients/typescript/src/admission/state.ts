@@ -44,6 +44,7 @@
 import { explain, type RejectionCause, type State } from "../base/errors.js";
 import { Signal } from "../base/time.js";
 import type * as wire from "../base/wire.js";
+import type { Failure } from "../outcome/failure.js";
 import { Advice } from "./advice.js";
 import type { GateContext } from "./context.js";
 import { HeardMode } from "./heard-mode.js";
@@ -52,6 +53,9 @@ import { OwnBreaker } from "./own-breaker.js";
 import { Probes } from "./probes.js";
 import { Rejections } from "./rejection-log.js";
 import { Reporting, type Shedding, type View } from "./view.js";
+
+/** An older failure does not explain why rejections begin. */
+const RECENT_FAILURE = 60_000;
 
 /** The *feed*, the background task that fetches this circuit's views from a node. */
 export interface ViewSource {
@@ -133,6 +137,9 @@ export class CircuitState {
   hold: { until: number; reason: string; sent: boolean } | undefined;
   /** Whether a suspension is in force. */
   suspended = false;
+  /** The last failure of this process and its time, for the log. */
+  lastFailure: Failure | undefined;
+  lastFailedAt = -Infinity;
   /** Wakes the calls that wait. */
   readonly changes = new Signal();
   /** Identifies the last suspension, so that each is obeyed once. */
@@ -248,10 +255,12 @@ export class CircuitState {
   }
 
   /** Tells the log of a rejection, if it is the first one since the circuit admitted all calls. */
-  onRejection(cause: RejectionCause): void {
+  onRejection(cause: RejectionCause, now: number): void {
     if (this.rejections.why) return;
     const why = explain(cause, this.view.shedding?.explanation);
-    this.context.rejectionLog.note(this.rejections, why ? `(${cause}): ${why}` : `(${cause})`);
+    const text = now - this.lastFailedAt <= RECENT_FAILURE && this.lastFailure?.text;
+    const failure = text ? `. The last failure of this process: ${text}` : "";
+    this.context.rejectionLog.note(this.rejections, `(${cause})${why ? `: ${why}` : ""}${failure}`);
   }
 
   /** What decides while the view does not: "local" (the offline breaker), "allow" or "reject". */

@@ -40,7 +40,8 @@ export class Finisher {
   /** Counts a call that the program or an adapter has declared a failure. */
   fail(gate: Gate, ticket: Ticket, error: unknown, stated: Stated): Outcome {
     if (learnFromProbe(gate, ticket, error)) return this.end(gate, ticket, "ignored");
-    const failure = this.describe(gate, error, stated.errorClass ? undefined : findBlame(error), stated);
+    const found = stated.errorClass ? undefined : findBlame(error);
+    const failure = this.describe(gate, error, found, { ...stated, isReason: typeof error === "string" });
     return this.end(gate, ticket, failure);
   }
 

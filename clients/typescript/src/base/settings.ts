@@ -50,7 +50,10 @@ export interface ClientOptions extends FailureOptions {
   onUnreachable?: "local" | "allow" | "reject" | undefined;
   /** Gets the log. Default: standard error, with debug messages if `NODE_DEBUG` has `brama`. */
   logger?: Logger | undefined;
-  /** `"type"`: the reason of a failure is only the type of its error. `BRAMA_REASONS`. */
+  /**
+   * What the fleet reads about an error. The default `"type"` has its type with its status or code,
+   * and `"text"` has its cleaned message. `BRAMA_REASONS`.
+   */
   reasons?: "text" | "type" | undefined;
   /** `false`: no warning if a call returns a stream whose end is unseen. `BRAMA_WARN_UNSEEN=0`. */
   warnUnseen?: boolean | undefined;
@@ -140,7 +143,7 @@ export class Settings {
     }
     const hurries = this.stream && this.onUnreachable !== "reject";
     this.firstViewTimeout = options.acquireTimeout ?? (hurries ? FIRST_VIEW_TIMEOUT : this.acquireTimeout);
-    const reasons = options.reasons ?? variable("REASONS") ?? "text";
+    const reasons = options.reasons ?? variable("REASONS") ?? "type";
     if (reasons !== "text" && reasons !== "type")
       throw new ConfigError("reasons (BRAMA_REASONS) must be text or type");
     this.reasons = reasons;

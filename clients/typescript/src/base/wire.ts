@@ -195,7 +195,6 @@ export interface SyncResponse {
   results?: { error?: Problem }[];
   permits?: Permit[];
   warning?: string;
-  /** Nodes before 0.8.0 send no notes. */
   policy_notes?: PolicyNote[];
 }
 

@@ -71,7 +71,7 @@ const MISTAKE_TEXT = new RegExp(
   ].join("|"),
 );
 /** The timeouts of pg's pool and of async-mutex. */
-const POOL_TEXT = /^timeout (?:exceeded when trying to connect|while waiting for mutex)/;
+export const POOL_TEXT = /^timeout (?:exceeded when trying to connect|while waiting for mutex)/;
 const NETWORK_CODES = /^(?:ECONN|EHOST|ENET|EAI_|ENOTFOUND|EPIPE|UND_ERR_SOCKET)/;
 /** How node-fetch ends the text for a header, which begins with the header itself. */
 const ILLEGAL_HEADER = "is not a legal HTTP header";

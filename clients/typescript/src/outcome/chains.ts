@@ -45,8 +45,8 @@ export function chainsOf(thrown: unknown): Chain[] {
 function readNode(error: unknown): Node | undefined {
   if (!isObject(error)) return undefined;
   if (error instanceof BramaError) {
-    const link = { isTimeout: error instanceof TimeoutError, isCancelled: error instanceof RejectedError };
-    return { link, inner: [] };
+    const [isTimeout, isCancelled] = [error instanceof TimeoutError, error instanceof RejectedError];
+    return { link: { name: typesOf(error)[0], isTimeout, isCancelled }, inner: [] };
   }
   const cause = [field(error, "cause")].filter(isObject);
   const fields = isError(error) ? errorsIn(error) : [];

@@ -38,6 +38,8 @@ export interface Circumstances {
 export interface Stated {
   readonly errorClass?: string | undefined;
   readonly retryAfter?: number | undefined;
+  /** The error is no thrown value, but a reason that the program or an adapter has written. */
+  readonly isReason?: boolean;
   /** An adapter has taken the class from this response, which has the facts. */
   readonly response?: object;
 }
@@ -109,7 +111,7 @@ export class Classifier {
       isTimeout: found === "timeout",
       rules: demands.rules,
       retryAfter: stated.retryAfter,
-      typeOnly: settings.reasons === "type",
+      typeOnly: settings.reasons === "type" && !stated.isReason,
     });
   }
 

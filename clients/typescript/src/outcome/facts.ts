@@ -10,16 +10,16 @@ const MAX_TYPES = 16;
 const MAX_MEMBERS = 8;
 
 /** Finds the facts of anything that can be thrown. The result has no empty field. */
-export function findFacts(thrown: unknown, withCodes = true): Facts {
-  return factsIn(chainsOf(thrown), withCodes);
+export function findFacts(thrown: unknown): Facts {
+  return factsIn(chainsOf(thrown));
 }
 
 /** Like `findFacts`, for the chains of an error. */
-export function factsIn(chains: readonly Chain[], withCodes: boolean): Facts {
-  if (chains.length === 1) return factsOf(chains[0] ?? [], withCodes);
+export function factsIn(chains: readonly Chain[]): Facts {
+  if (chains.length === 1) return factsOf(chains[0] ?? []);
   const distinct = new Map<string, Facts>();
   for (const chain of chains) {
-    const facts = factsOf(chain, withCodes);
+    const facts = factsOf(chain);
     if (!facts.timeout && chain.some((link) => link.isCancelled)) continue;
     const key = keyOf(facts);
     if ((facts.retry_after_ms ?? 0) >= (distinct.get(key)?.retry_after_ms ?? 0)) distinct.set(key, facts);
@@ -37,7 +37,8 @@ export function keyOf(facts: Facts): string {
   return [status, codes?.join(), sqlstate, types?.join(), number, fatal, timeout, network, hasTime].join(" ");
 }
 
-function factsOf(chain: Chain, withCodes: boolean): Facts {
+/** The facts of one chain. */
+export function factsOf(chain: Chain): Facts {
   const answer = chain.find((link) => link.status ?? link.rpc ?? link.sqlstate);
   const { status, rpc, sqlstate } = answer ?? {};
   // The message of an answer, and of each error around it, can have any text of the dependency.
@@ -48,7 +49,7 @@ function factsOf(chain: Chain, withCodes: boolean): Facts {
   const facts: Facts = {};
   if (status) facts.status = status;
   if (sqlstate) facts.sqlstate = sqlstate;
-  const codes = withCodes ? codesOf(sources) : [];
+  const codes = codesOf(sources);
   if (codes.length > 0) facts.codes = codes;
   if (!status && !rpc) {
     const types = unionOf(chain, "types").slice(0, MAX_TYPES);

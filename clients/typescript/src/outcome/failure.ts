@@ -1,6 +1,6 @@
 /** Describes a failed call to the fleet: a reason without secrets, a class, and facts. */
 
-import { messageOf } from "../base/errors.js";
+import { attempt, messageOf, TimeoutError } from "../base/errors.js";
 import { get, handled, isText } from "../base/fields.js";
 import type { Facts } from "../base/wire.js";
 import {
@@ -19,7 +19,8 @@ import { factsIn } from "./facts.js";
 import { cut, NO_TEXT, reasonOf } from "./reason.js";
 import { boundRetryAfter, parseRetryAfter } from "./retry-after.js";
 import { withoutStatement } from "./statements.js";
-import { typesOf } from "./type-names.js";
+import { isWord, typesOf } from "./type-names.js";
+import { typeReasonOf } from "./type-reason.js";
 import { wrongRequestIn } from "./wrong-requests.js";
 
 export { parseRetryAfter };
@@ -28,7 +29,7 @@ export { parseRetryAfter };
 export const TIMEOUT = "timeout";
 
 /**
- * Of many failures, only the last is reported, so a text keeps its secrets until `reason` is read.
+ * Of many failures, only the last is reported, so a text keeps its secrets until it is read.
  * A failure holds no error: that can change, refers to other objects, and its getters can throw.
  */
 export class Failure {
@@ -42,16 +43,24 @@ export class Failure {
     /** Lost time excuses a timeout, also if a rule has given it another class. */
     readonly isTimeout = errorClass === TIMEOUT,
     readonly facts?: Facts,
+    /** With it, the text stays in this process. */
+    private readonly typeReason?: string,
   ) {
     this.#text = text;
   }
 
+  /** What the fleet reads. */
   get reason(): string {
+    return this.typeReason ?? this.text;
+  }
+
+  /** The cleaned text, for the log of this process. */
+  get text(): string {
     this.prepare();
     return this.#text;
   }
 
-  /** Makes the reason now, and so lets go of a long text. */
+  /** Cleans the text at once, and so lets go of a long one. */
   prepare(): void {
     if (!this.#isPublic) this.#text = reasonOf(this.#text);
     this.#isPublic = true;
@@ -77,7 +86,7 @@ export interface Choices {
   readonly retryAfter?: number | undefined;
   readonly isTimeout?: boolean;
   readonly rules?: ClassLookup;
-  /** The reason is the type of the error, or else the class. The facts have no codes. */
+  /** The reason has the error's type and facts, and nothing of its text. */
   readonly typeOnly?: boolean;
   /** The error or the response that has the facts. Without it, the failure has none. */
   readonly evidence?: unknown;
@@ -94,18 +103,29 @@ export function describeError(error: unknown, choices: Choices = {}): Failure {
   let chains: Chain[] | undefined;
   const search = (owner: unknown): Chain[] =>
     owner === error ? (chains ??= chainsOf(error)) : chainsOf(owner);
-  const needsText = choices.reason === undefined && !choices.typeOnly;
+  const needsText = choices.reason === undefined;
   const found = examine(error, () => (needsText ? wrongRequestIn(search(error)) : undefined));
-  const derived = choices.errorClass ?? (choices.isTimeout ? TIMEOUT : found.errorClass) ?? "";
+  const ownClass = (choices.isTimeout ? TIMEOUT : found.errorClass) ?? "";
+  const derived = choices.errorClass ?? ownClass;
   // A rule that ignores the derived class wins over one for the type.
   const names =
     choices.errorClass === undefined && !choices.rules?.ignores(derived) ? found.names : undefined;
   const errorClass = names?.find((name) => choices.rules?.states(name)) ?? className(derived);
   const retryAfter = choices.retryAfter ?? found.retryAfter ?? 0;
-  const text = choices.typeOnly ? (found.type ?? errorClass) : found.text;
   const wait = retryAfter > 0 ? boundRetryAfter(retryAfter) : undefined;
   const facts = factsOf(choices, errorClass, search);
-  return new Failure(choices.reason ?? text, errorClass, wait, derived === TIMEOUT, facts);
+  const typeReason =
+    needsText && choices.typeOnly
+      ? (attempt(() => timeoutReason(error)) ??
+        (typeReasonOf(search(error), found.type, ownClass) || errorClass || "error"))
+      : undefined;
+  return new Failure(choices.reason ?? found.text, errorClass, wait, derived === TIMEOUT, facts, typeReason);
+}
+
+/** The client's own timeout keeps its text. It is made again, because a program can amend a message. */
+function timeoutReason(error: unknown): string | undefined {
+  const limit: unknown = error instanceof TimeoutError && error.timeout;
+  return typeof limit === "number" ? `TimeoutError: timed out after ${limit} ms` : undefined;
 }
 
 function factsOf(
@@ -113,10 +133,10 @@ function factsOf(
   errorClass: string,
   search: (error: unknown) => Chain[],
 ): Facts | undefined {
-  const { evidence, isTimeout, retryAfter = 0, typeOnly, isTimed } = choices;
+  const { evidence, isTimeout, retryAfter = 0, isTimed } = choices;
   if (errorClass === TIMEOUT) return isTimed ? { timeout: true } : undefined;
   if (evidence === undefined) return undefined;
-  const facts = isTimeout ? { timeout: true } : factsIn(search(evidence), !typeOnly);
+  const facts = isTimeout ? { timeout: true } : factsIn(search(evidence));
   if (retryAfter > 0)
     for (const each of facts.members ?? [facts]) each.retry_after_ms ??= boundRetryAfter(retryAfter);
   const [only, ...others] = Object.keys(facts);
@@ -146,11 +166,13 @@ function examine(
     const [type, status] = [typeOf(thrown), chain.map(responseStatus).find(isStatus)];
     // Many SDKs put the response's body into their messages, and databases quote values.
     const answer = status && canHaveBody(chain) ? `HTTP status ${status}` : findWrongRequest();
-    // The message of fetch is only "fetch failed". pg calls its errors `error`.
+    // pg calls its errors `error`.
+    const shown = !status && type === "error" ? (typesOf(thrown)[0] ?? type) : type;
+    // The message of fetch is only "fetch failed".
     const texts =
       answer === undefined
         ? [thrown.name, messageOf(error).trimStart(), cause && messageOf(get(thrown, "cause"))]
-        : [!status && type === "error" ? (typesOf(thrown)[0] ?? type) : type, answer];
+        : [shown, answer];
     // Unlike `join`, a template copies no text.
     let text = "";
     for (const [index, part] of texts.entries()) {
@@ -161,14 +183,14 @@ function examine(
       handled(headers?.get?.(name) ?? headers?.[name]);
     return {
       text: withoutStatement(text, chain),
-      type,
+      type: isWord(shown) ? shown : typesOf(thrown)[0],
       names: namesOf(thrown, cause, type).filter(isText),
       errorClass: [
         ...chain.map(statusOf),
         get(thrown, "code"),
         cause && get(cause, "code"),
         thrown.name,
-      ].find(isText),
+      ].find(isWord),
       retryAfter: parseRetryAfter(header("retry-after"), header("date")),
     };
   } catch {
@@ -190,16 +212,16 @@ function directStatus(error: Thrown): number | undefined {
 
 /**
  * The names that become the class if they have a rule, the best first: the type that a status or
- * `timeout` stands for, and the class of Brama 0.7.0. That knew fewer statuses and timeouts.
+ * `timeout` stands for, and the error's own status or code, such as axios's `ECONNABORTED`.
  */
 function namesOf(thrown: Thrown, cause: Thrown = {}, type = ""): unknown[] {
   const own = directStatus(thrown)?.toString();
   const timedOut = (error: Thrown): boolean =>
     get(error, "code") === "ETIMEDOUT" || (isText(error.name) && error.name.includes("Timeout"));
-  const former =
+  const specific =
     timedOut(thrown) || timedOut(cause)
       ? undefined
       : [own, get(thrown, "code"), get(cause, "code"), thrown.name].find(isText);
   // Other types, such as the TypeError of fetch, would hide the codes of the network.
-  return [(type.includes("Timeout") || (responseStatus(thrown) && type !== "Error")) && type, former];
+  return [(type.includes("Timeout") || (responseStatus(thrown) && type !== "Error")) && type, specific];
 }

@@ -5,10 +5,10 @@
 
 import { attempt } from "../base/errors.js";
 import { asObject, field, handled, isError, isObject, isText, seek, stored } from "../base/fields.js";
-import { GRPC_CODES, isAbort, isNetworkCode, isStatus, isTimeout, typeOf } from "./blame.js";
+import { GRPC_CODES, isAbort, isNetworkCode, isStatus, isTimeout, POOL_TEXT, typeOf } from "./blame.js";
 import { cancellationCodesOf, redisCodeOf, replyOf } from "./databases.js";
 import { parseRetryAfter } from "./retry-after.js";
-import { typesOf } from "./type-names.js";
+import { isWord, typesOf } from "./type-names.js";
 
 const MAX_PARTS = 24;
 const MAX_LIST = 3;
@@ -39,12 +39,17 @@ const CODE = /^[A-Za-z][\w.-]{0,63}$/;
 const LOCAL_CODE = /^(?:UND_)?ERR_(?!SQLITE_)|^(?:[Ee]rror|system|basic|default|cors|ETIMEDOUT)$/;
 /** The codes of a connection that has failed in TLS or HTTP. */
 const BROKEN_CODE = /^(?:ERR_(?:SSL|TLS|HTTP2)_|HPE_|CERT_|UNABLE_TO_VERIFY_|EPROTO$)|SELF_SIGNED_CERT/;
+const ERRNO = /^[A-Z][A-Z\d_]{2,63}$/;
 const TIMEOUT_CODE = /TIMED?_?OUT(?:_ERROR)?$/;
 const TIMEOUT_TEXT =
   /\btimed out\b|\btimeout (?:of \d|exceeded|expired)|\b(?:read|connect|connection|request|statement) timeout$/i;
 
 /** One error of a chain. */
 export interface Link {
+  /** For a reason: the error's type, unless that says nothing. */
+  readonly name?: string | undefined;
+  /** For a reason: a code of the system or the runtime, which `codes` lacks. */
+  readonly errno?: string | undefined;
   readonly status?: number | undefined;
   /** The name of the error's code of gRPC or Connect. */
   readonly rpc?: string | undefined;
@@ -95,7 +100,11 @@ export function readLink(error: object): Link {
   const codes = [...cancellationCodesOf(error), redisCodeOf(error, types, message), code, ...codesIn(parts)];
   if (adapter) codes.push(adapter.code);
   if (code === undefined) codes.push(seek([error], OTHER_CODES, asCode));
+  const saysTimeout = TIMEOUT_CODE.test(codeText) || TIMEOUT_TEXT.test(message);
   return {
+    name: nameOf(copy.name, types, message, saysTimeout),
+    // Beside a status, a code such as axios's `ERR_BAD_RESPONSE` says nothing more.
+    errno: !status && !isCode(code) && !sqlstate && ERRNO.test(codeText) ? codeText : undefined,
     status,
     rpc,
     sqlstate,
@@ -106,7 +115,7 @@ export function readLink(error: object): Link {
     label,
     retryAfter: (headers && attempt(() => headerTime(headers))) ?? seek(parts, TIMES, fieldTime),
     isTimeout: isTimeout(copy) || (!!sqlstate && TIMEOUT_CODE.test(codeText)),
-    saysTimeout: TIMEOUT_CODE.test(codeText) || TIMEOUT_TEXT.test(message),
+    saysTimeout,
     isOfNetwork: isNetworkCode(code) || BROKEN_CODE.test(codeText) || message === "fetch failed",
     isCancelled: isAbort(copy),
   };
@@ -116,6 +125,18 @@ export function readLink(error: object): Link {
 export function isGroup(error: object): boolean {
   const errors = stored(error, "errors");
   return Array.isArray(errors) && (stored(error, "name") === "AggregateError" || errors.some(isError));
+}
+
+/** pg calls its errors `error`, and has plain ones for its timeouts. */
+function nameOf(
+  type: unknown,
+  types: readonly string[],
+  message: string,
+  saysTimeout: boolean,
+): string | undefined {
+  if (POOL_TEXT.test(message)) return "PoolTimeout";
+  if (isWord(type) && type !== "Error" && type !== "error") return type;
+  return types[0] ?? (saysTimeout ? "Timeout" : undefined);
 }
 
 /** A lower number says nothing about a failure, and can be the exit code of a process. */

@@ -7,7 +7,15 @@ const NAME = /^[\w$.:-]{1,128}$/;
 const BUILT_IN =
   /^(?:Object|Array|DOMException|error|(?:Aggregate|Eval|Range|Reference|Suppressed|Syntax|System|Type|URI|Node)?Error)$/;
 
+/** A name or a code has no spaces, and is no URL. Firebase has codes such as `auth/invalid-email`. */
+const WORD = /^(?!.*\/\/)[\p{L}\p{N}_$.:/-]+$/u;
+
 const classNames = new WeakMap<object, string[]>();
+
+/** Whether a field such as `name` or `code` has what its name says, and no message. */
+export function isWord(value: unknown): value is string {
+  return isText(value) && value.length <= 128 && WORD.test(value);
+}
 
 /** The type that the error stands for, its stored name, its class, and the bases of that. */
 export function typesOf(error: object, inner?: string): readonly string[] {

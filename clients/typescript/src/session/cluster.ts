@@ -4,7 +4,6 @@ import { hostname } from "node:os";
 
 import type { Gate } from "../admission/gate.js";
 import { asClusterError, ClusterError, messageOf } from "../base/errors.js";
-import { isText } from "../base/fields.js";
 import { awaited, now as clock } from "../base/time.js";
 import * as wire from "../base/wire.js";
 import type { Connection } from "../transport/connection.js";
@@ -14,18 +13,6 @@ import { type Context, randomId } from "./context.js";
 export const VERSION = "0.14.0";
 /** From this `spread_ms` on, "Fleets of thousands" in docs/internals/protocol.md applies. */
 const CROWDED_SPREAD = 100;
-
-/** A node before 0.8.0 ignores what needs feature level 8, and says nothing. */
-function notesOfOldNode({ name, register }: wire.Wanted): wire.PolicyNote[] {
-  const options = [register?.follow && "followDeployment", register?.policy?.adaptive && "adaptive"].filter(
-    isText,
-  );
-  if (options.length === 0) return [];
-  const text =
-    `${wire.labelOf(name)} works without ${options.join(" and ")}, because the node is older than ` +
-    "Brama 0.8.0. Upgrade the cluster to feature level 8";
-  return [{ name, kind: "feature_level", text }];
-}
 
 export class Cluster {
   private readonly instance = randomId();
@@ -85,7 +72,7 @@ export class Cluster {
       throw new ClusterError(`${connection.node.endpoint.label}: the answer lacks its results`);
     }
     if (response.has_quorum) {
-      this.onRegistered(following, response.policy_notes ?? request.circuits?.flatMap(notesOfOldNode) ?? []);
+      this.onRegistered(following, response.policy_notes ?? []);
       this.apply(response, false);
     } else {
       connection.node.lacksQuorum = true;
