@@ -8,14 +8,8 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// These tests cover the time that a call loses in the client. A call may wait for the cluster for
-// only a part of its timeout:
-//   - A tenth for a view, the message in which a node says whether to admit calls.
-//   - A tenth for the end of a hold, in which calls wait until the cluster has answered a report of
-//     this process's failures.
-//   - A quarter for a permit, with which one call of a half-open circuit may test the dependency.
-//
-// A call also loses time in a stall, in which the process does not run.
+// These tests cover the time that a call loses in the client. See "Decide" and "Stalls" in
+// docs/internals/mechanisms.md.
 
 // The three results are the waits for a view, a hold and a permit. No wait exceeds the given
 // maximum of 1 s. A context that can be cancelled may hide a deadline, so its call waits for a view
@@ -29,12 +23,9 @@ func TestAWaitTakesAPartOfTheCallsTime(t *testing.T) {
 	equal(t, newWaitLimits(cancellable, 0, time.Second, 0), waitLimits{250 * ms, 1000 * ms, 1000 * ms})
 }
 
-// A timeout does not count as a failure if the wait has taken over a tenth of the call's whole
-// time, or the wait and the stalls together over half. The lost time must be at least 10 ms.
-//
-// A Ticket records an admitted call. Both calls here ask at 0 ms. short waits for 6 ms and stalls
-// for 4 ms. These 10 ms are over half of 19 ms, but not of 20 ms. long waits for 10 ms, which is
-// over a tenth of 99 ms, but not of 100 ms. The hour is the sum of the stalls before the call.
+// Both calls ask at 0 ms. short waits for 6 ms and stalls for 4 ms. These 10 ms are over half of 19
+// ms, but not of 20 ms. long waits for 10 ms, which is over a tenth of 99 ms, but not of 100 ms.
+// The hour is the sum of the stalls before the call.
 func TestAWaitMustTakeOverATenthAndAStallOverHalf(t *testing.T) {
 	const ms = time.Millisecond
 	short, long := Ticket{AdmittedAt: base.Instant(6 * ms), stalled: time.Hour}, Ticket{AdmittedAt: base.Instant(10 * ms)}

@@ -14,14 +14,7 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// This file has the fakes that the tests of the package share, and one test of the Gate, which
-// admits or rejects the calls of one circuit.
-//
-// A standalone gate has no cluster, and decides with a breaker in this process. A streamed gate
-// obeys a view: the message in which a node says what to do with a circuit. It has got that view
-// from a stream, a connection on which the node sends each change. A view's generation is a number
-// that rises with each change of the circuit's state. A permit lets one call of a half-open circuit
-// test the dependency. A Ticket records one admitted call.
+// This file has the fakes that the tests of the package share, and one test of the Gate.
 
 // A fakeClient implements all interfaces through which a gate reaches the rest of the client. It
 // sends no report. It grants the first request for a permit, and refuses all later ones.
@@ -114,9 +107,7 @@ func halfOpenAlone(t *testing.T, g *Gate) *Gate {
 	return g
 }
 
-// A listener is a function that the gate calls when its state changes. It can make a guarded call
-// at once. So the fast path, which admits calls without the lock, must be off before the listener
-// learns of an opening.
+// A listener can make a call at once, so the fast path must be off before it learns of an opening.
 func TestCallsObeyAStateBeforeItsListenerIsNotified(t *testing.T) {
 	g := standaloneGate()
 	g.ResetAlone()

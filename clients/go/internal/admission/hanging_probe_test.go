@@ -13,20 +13,11 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// These tests cover the calls beside a probe that never ends. A probe is the call with which a
-// half-open circuit tests its dependency. Its siblings are the calls that begin before it is 100 ms
-// old. Some programs cancel a whole group of calls when one is rejected, which would cancel the
-// probe. So here the siblings wait for the probe's end. A sibling that has waited for a quarter of
-// its timeout is overdue. The first 8 overdue siblings are admitted. Calls that are no siblings are
-// rejected at once.
-//
-// Terms:
-//   - ticket: what the client remembers about one call, from its admission to its end.
+// These tests cover the calls beside a probe that never ends. See "Siblings" in
+// docs/internals/mechanisms.md.
 
-// besideAHangingProbe runs the test twice in fake time. Each run gets a gate, which admits or
-// rejects the calls of one circuit. The first gate has no cluster, and a breaker in the process has
-// admitted its probe. The second has got the cluster's permission for its probe. In both, the probe
-// has just begun, and siblings are set to wait.
+// besideAHangingProbe runs the test in fake time, with a probe of the offline breaker and with one
+// that has a permit. The probe has just begun, and siblings are set to wait.
 func besideAHangingProbe(t *testing.T, test func(t *testing.T, g *Gate)) {
 	for title, newGate := range map[string]func(*testing.T) *Gate{
 		"alone": func(t *testing.T) *Gate { return halfOpenAlone(t, standaloneGate()) },

@@ -3,30 +3,9 @@ package admission
 import "brama.example/brama.git/clients/go/internal/base"
 
 // This file has the wait of a call for its first view, and the modes from nodes without a quorum.
-//
-// A *mode* is an operator's order to reject all calls of a circuit (forced_open), or to admit all.
-// A client normally learns it from a *view*, the message in which a node says what to do with a
-// circuit. A node has a *quorum* while it is in touch with a majority of the nodes. The client
-// ignores the views of a node without a quorum, because those views can be out of date. But an old
-// order is better than none, so the client remembers the mode of such a view: the *heard mode*.
-//
-// For example, an operator forces a circuit open for an hour, and then two of the three nodes fail.
-// A process that starts now gets no valid view, and would call the dependency. The third node still
-// tells the mode, so the client rejects calls for the rest of the hour.
-//
-// The client obeys a heard mode only if it finds no quorum: each node has answered without one or
-// has failed, a call's wait for a view has run out, or the client is offline. Each view has a
-// *revision*, a number that rises with each change in the cluster. So the view with the higher
-// revision is newer. A newer view without a mode lifts the known mode.
-//
-// Terms:
-//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
-//     the calls of that circuit.
-//
-// See "Modes without a quorum" in docs/internals/protocol.md.
+// See "Heard modes" in docs/internals/mechanisms.md.
 
-// A heardMode is what the nodes without a quorum have said about the mode of a circuit, if that is
-// newer than the gate's view.
+// A heardMode is what nodes without a quorum have said, if that is newer than the gate's view.
 type heardMode struct {
 	// The id of the cluster of those nodes, or "" until one has answered.
 	cluster  string
@@ -41,8 +20,7 @@ type heardMode struct {
 	isFinal bool
 }
 
-// HearMode takes the view of a node without a quorum. The gate uses only its mode, and only after
-// obeyHeardMode.
+// HearMode takes the view of a node without a quorum, for obeyHeardMode.
 func (g *Gate) HearMode(message *base.CircuitView, cluster string) {
 	g.update(func(now base.Instant) {
 		h := &g.heard
@@ -52,9 +30,8 @@ func (g *Gate) HearMode(message *base.CircuitView, cluster string) {
 		if h.cluster = cluster; message.Revision > max(h.revision, g.view.revision) {
 			h.revision, h.view, h.isPending = message.Revision, newView(message, &g.registration, now), true
 			if h.view.modeUntil != 0 || g.view.modeUntil != 0 {
-				// The client sends the tag of its view with each request, and a node leaves out a
-				// view whose tag is unchanged. Without the tag, the next node with a quorum sends
-				// its view, which can end the heard mode.
+				// Without the tag, the next node with a quorum sends its view, which can end the
+				// heard mode.
 				g.view.tag = ""
 			}
 		}
@@ -78,8 +55,7 @@ func (g *Gate) LacksView() bool {
 	return g.view.missing() || base.Now() < g.staleUntil
 }
 
-// awaitView returns until when the call waits for a view, or 0. A call waits if the circuit has no
-// view yet, or if the process has stood still for 3 s or more since its view came.
+// awaitView returns until when the call waits for a first view or one after a pause, or 0.
 func (g *Gate) awaitView(now base.Instant, call *caller) base.Instant {
 	v, h := &g.view, &g.heard
 	until := min(g.staleUntil, g.offlineAt)
@@ -113,8 +89,7 @@ func (g *Gate) awaitsMode(now base.Instant) bool {
 	return g.heard.cluster == "" && g.view.revision == 0 && !g.env.Alone.Load() && g.env.Cluster.LacksQuorum(now)
 }
 
-// obeyHeardMode copies the heard mode into the gate's view, once the client has found no quorum. If
-// the nodes have said that there is no mode, it removes the mode of that view.
+// obeyHeardMode sets or lifts the mode of the gate's view, once the client has found no quorum.
 func (g *Gate) obeyHeardMode(now base.Instant) {
 	h := &g.heard
 	if !h.isPending || (!h.isDue && now < g.offlineAt) {
@@ -128,8 +103,7 @@ func (g *Gate) obeyHeardMode(now base.Instant) {
 	}
 }
 
-// reviewHeardMode runs after a view with a quorum has arrived. That view ends the heard mode,
-// unless it has a lower revision.
+// reviewHeardMode lets a view with a quorum end the heard mode, unless that is newer.
 func (g *Gate) reviewHeardMode() {
 	if h := &g.heard; h.revision > g.view.revision && h.cluster == g.env.Cluster.ClusterID() {
 		h.isPending, g.view.tag = true, ""
@@ -138,8 +112,7 @@ func (g *Gate) reviewHeardMode() {
 	}
 }
 
-// withModeOf returns a view that admits or rejects calls as the mode of other says. Its other
-// fields, such as the policy's rules, are those of v.
+// withModeOf returns a view with the mode of other, and the rules of v.
 func (v *view) withModeOf(other *view) view {
 	return view{
 		admit: other.admit, state: other.state, reason: other.reason, retryAt: other.retryAt, modeUntil: other.modeUntil,

@@ -10,39 +10,15 @@ import (
 	"sync/atomic"
 )
 
-// This file lets a call pass that begins inside another call of the same circuit.
-//
-// Guarded calls can be nested, as when a guarded function uses a guarded HTTP client of the same
-// circuit. The nested call is an *inner call*, and the call around it is its *outer call*. An
-// adaptive circuit can limit how many calls run at a time, and each running call takes one *slot*.
-// With a limit of 1, the outer call would take the only slot, and then fail because its inner call
-// is rejected. So an inner call shares the slot of its outer call.
-//
-// An outer call can last for hours, as a batch job does, and its inner calls must not escape the
-// limit for so long. So the sharing ends after 3 failed inner calls. While the circuit has
-// *stopped* the fleet (it rejects nearly all calls, because the dependency is down), one failed
-// inner call ends it. The sharing also ends when the circuit's *generation* changes. That is a
-// number which the cluster raises at each change of the state, and at each stop.
-//
-// The same problem arises inside a *probe*, the one call with which a half-open circuit tests its
-// dependency. A probe needs the cluster's permission, which its inner call would not get. So a call
-// inside a probe is admitted without one.
+// This file lets a call pass that begins inside another call of the same circuit. See "Limit" and
+// "Probes" in docs/internals/mechanisms.md.
 //
 // The client finds the outer call through the context. For code that does not pass its context on,
 // it also marks the goroutine of the outer call.
-//
-// Terms:
-//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
-//     the calls of that circuit.
-//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
-//     and when to report them.
-//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
-//     and whether the call is a probe.
-//
-// See "Limit" and "Probes" in docs/internals/protocol.md.
 
 const (
-	// After so many failed inner calls, an outer call stops sharing its slot.
+	// An outer call can last for hours, so its inner calls escape the limit only until so many
+	// fail.
 	maxInnerFailures = 3
 	// The value of outerCall.progress after the end of the call.
 	outerEnded = 1 << 30
@@ -55,8 +31,7 @@ type outerCall struct {
 	context.Context
 	terms   *sharingTerms
 	isProbe bool
-	// Whether the goroutine of the call is marked. Marking is slow, so it is done only for a probe,
-	// and while an adaptive circuit rejects a part of its calls.
+	// Marking a goroutine is slow, so it is done only for a probe, and during shedding.
 	hasGoroutine bool
 	// The number of inner calls that have failed. When this call ends, it is set to outerEnded.
 	progress atomic.Int32
@@ -69,8 +44,7 @@ type sharingTerms struct {
 	maxFailures atomic.Int32 // 0 after that generation.
 }
 
-// renewTerms runs for each new view of the cluster, and needs the gate's lock. isDown says that the
-// circuit has stopped the fleet.
+// renewTerms runs for each new view, with the gate's lock. isDown marks a stop.
 func (g *Gate) renewTerms(isNewGeneration, isDown bool) {
 	if isNewGeneration {
 		g.terms.Swap(&sharingTerms{gate: g}).maxFailures.Store(0)
@@ -85,7 +59,6 @@ func (g *Gate) renewTerms(isNewGeneration, isDown bool) {
 // The value of an outerKey in a context is the innermost *outerCall of that gate.
 type outerKey struct{ gate *Gate }
 
-// Value implements context.Context.
 func (o *outerCall) Value(key any) any {
 	if key == (outerKey{o.terms.gate}) {
 		return o
@@ -100,9 +73,7 @@ func (o *outerCall) sharesSlot() bool {
 	return o != nil && o.progress.Load() < o.terms.maxFailures.Load()
 }
 
-// nestedGrant admits a call inside a probe. The gate lets an outcome change the state only if the
-// field epoch of its grant equals the gate's current one. This epoch never does, so the outcome
-// counts only in the circuit's statistics.
+// nestedGrant admits a call inside a probe. Its epoch is never current, so it changes no state.
 var nestedGrant = &grant{epoch: math.MaxUint64}
 
 // markedGoroutines has the outer calls by the ids of the goroutines that run their functions.
@@ -111,8 +82,7 @@ type markedGoroutines struct {
 	calls sync.Map
 }
 
-// outerOf returns the running call inside which a new call begins, or nil. It looks in ctx and at
-// the mark of this goroutine. If these name different calls, it prefers a probe.
+// outerOf returns the running call that ctx or this goroutine names, or nil. It prefers a probe.
 func (g *Gate) outerOf(ctx context.Context) *outerCall {
 	outer, _ := ctx.Value(outerKey{g}).(*outerCall)
 	if !outer.isRunning() {
@@ -127,8 +97,7 @@ func (g *Gate) outerOf(ctx context.Context) *outerCall {
 	return outer
 }
 
-// markGoroutine makes the calls of this goroutine a part of o, until unmark. So a function that
-// does not pass its context on is covered, too.
+// markGoroutine makes the calls of this goroutine a part of o, until unmark.
 func (o *outerCall) markGoroutine() (unmark func()) {
 	marked, id := &o.terms.gate.goroutines, any(goroutineID())
 	marked.count.Add(1)

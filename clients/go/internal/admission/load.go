@@ -12,41 +12,13 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// This file counts the running calls of an adaptive circuit, and applies its limit.
-//
-// An overloaded dependency recovers only if fewer calls run at a time. So the cluster can give each
-// client of an adaptive circuit a *limit*, as a part of the circuit's *view* (what a node tells the
-// client to do). To find that limit, the cluster needs each client's *load*: how many calls run,
-// how long the last success took, and the timeout of the last call that had one. If no call has a
-// known timeout, the client sends the duration of the last call that timed out. That is the
-// *guessed timeout*.
-//
-// A limit has three numbers, and a call must pass a check for each:
-//   - share: the call passes with this probability.
-//   - running: how many calls may run at a time. Each running call takes one *slot*, and a new call
-//     needs a free one. A fraction is rounded at random: 2.4 gives 3 slots with a probability of
-//     0.4, and otherwise 2. There is always at least one slot. The rounding changes only when a
-//     call ends. Otherwise a rejected caller could ask again and again until it gets the third
-//     slot.
-//   - rate: how many calls may begin in a second. A bucket gains that many tokens a second, and
-//     each call takes one. A rate of 0 turns this check off.
-//
-// A call that never ends must not keep its slot. So time is divided into *spans*, whose length the
-// limit states as MaxCall. Without a limit, a span has 10 minutes. The calls that begin in one span
-// are a *cohort*, and only the current and the previous cohort count as running. So a call is
-// forgotten after one to two spans: with a span of 2 s, after 2 to 4 s.
-//
-// Terms:
-//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
-//     the calls of that circuit.
-//   - ticket: what the client remembers about one call, from its admission to its end.
-//
-// See "Limit" in docs/internals/protocol.md.
+// This file counts the running calls of an adaptive circuit, and applies its limit. The periods of
+// cohorts are called spans here. See "Limit" in docs/internals/mechanisms.md.
 
 const (
 	maxCallWithoutLimit = 10 * time.Minute
-	// Between two reports, the client measures the duration of the first 1024 successes, and then
-	// of every 16th. So a busy process reads the clock less often.
+	// A busy process reads the clock less often: between two reports, it times only so many
+	// successes, and then every 16th.
 	timedSuccesses, timeEvery = 1024, 16
 )
 
@@ -56,22 +28,20 @@ type cohort struct {
 	ended int64
 }
 
-// sharedSlot is the cohort of a call inside another call of the same circuit. The duration of such
-// a call is measured, but the call uses the slot of its outer call.
+// sharedSlot is the cohort of an inner call, which is timed but takes no slot.
 var sharedSlot = new(cohort)
 
 // A load counts and limits the running calls of one circuit. All methods but begin and isCounted
 // need the lock of the Gate.
 type load struct {
-	// young is the cohort of the current span, and old that of the previous one. young is nil while
-	// the view does not ask for the load.
+	// The cohorts of this span and the previous one. young is nil unless the view asks for the
+	// load.
 	young atomic.Pointer[cohort]
 	old   *cohort
 	limit base.ViewLimit
 	// When the current span began, and when the bucket last gained tokens.
 	cohortBeganAt, filledAt base.Instant
-	// rounding is a random number from 0 to 1, which is added to limit.Running before that is
-	// rounded down. tokens is the content of the bucket.
+	// The random number that rounds limit.Running, and the content of the bucket for limit.Rate.
 	rounding, tokens float64
 	successes        uint64 // Since the last report.
 	// The durations of the last success and of the last call that timed out.
@@ -99,7 +69,6 @@ func (l *load) follow(counts bool, limit *base.ViewLimit, now base.Instant) {
 // isCounted reports whether the view asks for the load, as that of an adaptive circuit does.
 func (l *load) isCounted() bool { return l.young.Load() != nil }
 
-// cohortSpan is how long one cohort takes new calls.
 func (l *load) cohortSpan() time.Duration {
 	return cmp.Or(l.limit.MaxCall.Duration(), maxCallWithoutLimit)
 }
@@ -120,7 +89,6 @@ func (l *load) running(now base.Instant) int64 {
 	return max(0, young.began.Load()-young.ended+l.old.began.Load()-l.old.ended)
 }
 
-// fill adds the tokens that the bucket has gained since filledAt.
 func (l *load) fill(now base.Instant) {
 	if rate := l.limit.Rate; rate == 0 {
 		l.tokens, l.filledAt = 1, now
@@ -129,7 +97,7 @@ func (l *load) fill(now base.Instant) {
 	}
 }
 
-// admits makes the three checks of the limit. A call that passes takes a token.
+// admits checks the share, the slots and the rate of the limit. A call that passes takes a token.
 func (l *load) admits(now base.Instant) bool {
 	slots := max(1, math.Floor(l.limit.Running+l.rounding))
 	if l.fill(now); rand.Float64() >= l.limit.Share || float64(l.running(now)) >= slots || l.tokens < 1 {
@@ -163,8 +131,8 @@ func (l *load) end(t *Ticket, o *outcome.Outcome) {
 		}
 	}
 	if o.Kind == outcome.Succeeded {
-		// A success that takes longer than the guessed timeout shows that the guess is wrong. So
-		// while the guess is in use, each success is measured.
+		// Without a known timeout, timedOut is the guess. Any longer success disproves it, so each
+		// one is measured.
 		guesses := l.timedOut > 0 && l.timeoutMs.Load() == 0
 		if l.successes++; l.successes <= timedSuccesses || l.successes%timeEvery == 0 || guesses {
 			if l.success = max(time.Microsecond, base.Now().Since(t.AdmittedAt)); l.success > l.timedOut {
@@ -176,8 +144,7 @@ func (l *load) end(t *Ticket, o *outcome.Outcome) {
 	}
 }
 
-// addToItems writes the load into each entry of a report. The parameter share is not that of the
-// limit: it is the probability with which the client picks a success to report it at once.
+// addToItems writes the load into each item. share is that of sampling, and not that of the limit.
 func (l *load) addToItems(items []TakenItem, share float64, now base.Instant) {
 	running, timeout := l.running(now), cmp.Or(l.timeoutMs.Load(), l.timedOut.Milliseconds())
 	for _, item := range items {

@@ -8,14 +8,9 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// An adaptive circuit limits how many calls run at a time. A call that never ends must not keep its
-// place for ever. So time is divided into spans of the limit's MaxCall, here 2 s, and only calls
-// that began in the current or the previous span count. If a forgotten call ends after all, it must
-// not free the place of another call.
-//
-// In this test, a call named lost begins at 1 s. A limit of one call arrives at 100 s. lost still
-// has the only place at 101 s, and is forgotten by 104 s. A second call then begins. It still
-// counts at 105 s, although lost has ended, and is forgotten by 108 s. A Ticket records one call.
+// The spans have 2 s. lost begins at 1 s, and a limit of one call arrives at 100 s. lost still has
+// the only slot at 101 s, and is forgotten by 104 s. A second call then begins. It still counts at
+// 105 s, although lost has ended, and is forgotten by 108 s.
 
 func TestACallThatNeverEndsCountsForOneToTwoSpans(t *testing.T) {
 	const second = base.Instant(time.Second)

@@ -9,34 +9,8 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// This file has the breaker that decides without the cluster.
-//
-// Calls need a guard also while the cluster cannot decide. So each circuit can fall back on a
-// classic breaker in this process, the *offline breaker*. It also decides during a *suspension*, in
-// which the cluster tells this client to reject its own calls because only they fail.
-//
-// For example, with the built-in policy, 5 failures in a row open the breaker for 60 s. It is then
-// half-open, and admits one call as a *probe* of the dependency. A success of the probe closes the
-// breaker, and a failure opens it again. If the probe has not ended after 30 s, another call may
-// probe.
-//
-// The breaker begins in the state of the last view, so an open circuit stays open when the cluster
-// is lost. The setting OnUnreachable can make the client allow or reject all calls instead. A
-// standalone client has no cluster, and always decides with this breaker.
-//
-// Terms:
-//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
-//     the calls of that circuit.
-//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
-//     and when to report them.
-//   - hold: a short wait of all new calls. It begins when the failures of this process are enough
-//     to open the circuit, and ends when the cluster has answered their report.
-//   - mode: an operator's order to reject all calls of a circuit, or to admit all.
-//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
-//     and whether the call is a probe.
-//   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
-//
-// See "Offline" and "Suspension" in docs/internals/protocol.md.
+// This file has the breaker that decides without the cluster. See "Offline breaker" and
+// "Suspension" in docs/internals/mechanisms.md.
 
 // An offlineBreaker decides for a gate without the cluster. Its methods need the gate's lock.
 type offlineBreaker struct {
@@ -48,21 +22,13 @@ type offlineBreaker struct {
 	probe *grant
 	// probes tracks the probes of this half-open period. It is nil in the other states.
 	probes *probes
-	// The probes of the last half-open period. A *sibling* is a call that begins before a probe has
-	// run for 100 ms, as in a group of parallel calls. Siblings wait for the probe's end if their
-	// rejection has made the program cancel probes. The next half-open period takes that choice
-	// over from here, until the breaker closes.
+	// The probes of the last half-open period, from which the next learns whether siblings wait.
 	earlier *probes
 	// The recent calls, for a policy with a failure rate.
 	window window
-	// The breaker was opened by a view, a hold or a suspension, not by its own count of failures,
-	// and has not closed since. After a failed probe, it then does not always stay open for a whole
-	// open period. The *own breaker*, Gate.own, says for how long. That is a model of the breaker
-	// that this process would have without Brama, which may have had too few failures to open.
+	// A view, a hold or a suspension has opened the breaker, so Gate.own times its probes.
 	inherited bool
-	// How long a consumer of a queue should wait after this breaker has rejected a call. The wait
-	// ends early when the breaker opens, closes or is replaced.
-	backoff backoff
+	backoff   backoff
 }
 
 func (b *offlineBreaker) open(reason string, until base.Instant) {
@@ -88,47 +54,36 @@ func (b *offlineBreaker) advance(now base.Instant) {
 
 // owns reports whether the call is a probe of the current half-open period. b can be nil.
 func (b *offlineBreaker) owns(granted *grant) bool {
-	// The field period of a probe's grant points to the probes of its half-open period.
 	return b != nil && b.probes != nil && b.probes == granted.period
 }
 
-// decideLocally decides about a call while there is an offline breaker. It returns a grant that
-// admits the call, a time until which it waits, or neither for a rejection.
+// decideLocally is decide while there is an offline breaker.
 func (g *Gate) decideLocally(now base.Instant, call *caller) (*grant, base.Instant) {
 	if now >= g.unansweredAt && now < g.offlineAt {
-		// The circuit is offline only because its requests for a permit get no answer. So send
-		// another request. The call does not wait for the answer.
+		// Only an answer about a permit ends this state, so keep asking in the background.
 		g.ask(now)
 	}
 	switch b, choice := g.breaker, g.localChoice(); {
 	case choice == base.UnreachableReject:
-		// The gate's state can still be "closed" if this call could not wait for the first view. So
-		// the rejection names the state "open" itself.
+		// The gate's state is still "closed" if this call could not wait for the first view.
 		return g.rejectIn(base.StateOpen, causeOffline, "the cluster does not decide about this circuit now", RetryHint{pause: offlineRetry})
 	case choice == base.UnreachableAllow || b.state == base.StateClosed:
-		// g.current is the grant of all ordinary calls.
 		return g.current, 0
 	case b.state == base.StateOpen:
 		return g.reject(g.localCause(), b.reason, RetryHint{at: b.retryAt})
-	// A call inside a probe must pass. If a probe has failed because the client did not recognize
-	// such a call, all calls pass while a probe runs. nestedGrant keeps their outcomes from
-	// changing the state.
 	case b.probes.coversCall(now):
 		return nestedGrant, 0
 	case b.probe == nil:
-		// This call becomes the probe. It has no permit, and its generation 0 means that the
-		// cluster counts its outcome only in the statistics.
+		// Without a permit, the probe has generation 0, and counts only in the totals.
 		b.probe, b.retryAt = b.probes.begin(newProbe(0, g.current.epoch, ""), now), now.Add(probeWaitLimit)
 		return b.probe, 0
 	default:
-		// A probe runs already. The call is rejected, unless it waits as a sibling.
 		return g.decideBesideProbe(b.probes, now, call, true)
 	}
 }
 
 // localChoice says whether the breaker decides, or all calls are allowed or rejected.
 func (g *Gate) localChoice() base.Unreachable {
-	// Alone says that the client is standalone or closed.
 	if g.suspended || g.env.Alone.Load() {
 		return base.UnreachableLocal
 	}
@@ -148,14 +103,9 @@ func (g *Gate) localCause() Cause {
 // refreshBreaker makes sure that there is a breaker exactly while the view does not decide.
 func (g *Gate) refreshBreaker(now base.Instant) {
 	v := &g.view
-	// A node that is cut off from the majority can still tell a mode. If no other node can decide,
-	// this copies that mode into the view.
 	g.obeyHeardMode(now)
-	// From offlineAt on, the client has lost the cluster. From unansweredAt on, the requests for a
-	// permit have had no answer for too long. missing says that the circuit has no view. A mode
-	// outranks all three until it ends.
+	// A mode outranks each cause for being offline.
 	offline := (now >= min(g.offlineAt, g.unansweredAt) || v.missing()) && now >= v.modeUntil
-	// holdUntil is Never without a hold. Once it has passed, the cluster has not answered in time.
 	if !offline && !g.suspended && now < g.holdUntil {
 		g.breaker = nil
 		return
@@ -165,8 +115,7 @@ func (g *Gate) refreshBreaker(now base.Instant) {
 		switch {
 		case g.holdUntil != base.Never:
 			g.breaker.inherit(g.holdReason, g.own.retryAt(&v.offline, min(now, g.holdUntil)))
-		// A view with a mode does not say which state the circuit would have without that mode. So
-		// the breaker begins closed.
+		// A view with a mode hides the underlying state, so the breaker begins closed.
 		case v.modeUntil != 0:
 		case v.admit == base.AdmitNone:
 			g.breaker.inherit(v.reason, v.retryAt)
@@ -181,7 +130,6 @@ func (g *Gate) refreshBreaker(now base.Instant) {
 // endLocalProbe closes the breaker after a successful probe, and opens it again after a failed one.
 func (g *Gate) endLocalProbe(o *outcome.Outcome, now base.Instant) {
 	if o.Kind == outcome.Failed {
-		// view.offline has the policy's rules for this breaker, and Open is its open period.
 		until := now.Add(g.view.offline.Open)
 		if g.breaker.inherited {
 			until = g.own.retryAt(&g.view.offline, now)
@@ -197,8 +145,6 @@ func (g *Gate) endLocalProbe(o *outcome.Outcome, now base.Instant) {
 
 // obey opens the breaker if the suspension is new and names this client.
 func (g *Gate) obey(s *base.Suspension, now base.Instant) {
-	// Revision identifies the suspension. Sessions are the ids under which the suspended clients
-	// send their reports.
 	if s == nil || s.Revision == g.lastSuspension || !slices.ContainsFunc(s.Sessions, g.env.Reporter.IsOwn) {
 		return
 	}
@@ -209,8 +155,7 @@ func (g *Gate) obey(s *base.Suspension, now base.Instant) {
 	g.breaker.inherit(s.Reason, now.Add(s.Remaining.OrForever()))
 }
 
-// A window counts the recent calls of this process, for a rule such as "half of the calls of the
-// last 10 s have failed".
+// A window counts the recent calls of this process for a failure rate.
 type window [10]bucket
 
 // A bucket has the calls of a tenth of the window.
@@ -251,8 +196,8 @@ func (w *window) reachesRate(rules *OfflineRules, now base.Instant) bool {
 	return failing && enough
 }
 
-// OpenAlone opens the breaker of a standalone client for the given period. If period is 0, the
-// policy's open period applies.
+// OpenAlone opens the breaker of a standalone client for period, or if that is 0, as the policy
+// says.
 func (g *Gate) OpenAlone(reason string, period time.Duration) {
 	g.update(func(now base.Instant) {
 		g.refresh(now)
@@ -269,14 +214,11 @@ func (g *Gate) ResetAlone() {
 	})
 }
 
-// StatusAlone returns the state of a standalone client's circuit, the counts of all its calls, and
-// its current failures in a row. If classes of failures are counted apart, the last is the highest
-// count.
+// StatusAlone returns the state of a standalone client's circuit, its totals and its longest run.
 func (g *Gate) StatusAlone() (state base.State, calls base.Summary, failures int) {
 	g.update(func(now base.Instant) {
 		g.refresh(now)
-		// A standalone client sends no reports, so all its outcomes add up in outcomes.old. Each
-		// entry of g.runs is one count of failures in a row.
+		// A standalone client sends no reports, so all its outcomes add up in outcomes.old.
 		state, calls = g.state, g.outcomes.old.calls.Summary
 		for _, r := range g.runs {
 			failures = max(failures, r.failures)

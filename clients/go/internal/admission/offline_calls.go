@@ -7,21 +7,8 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// This file tells the cluster of a recovery that the client has seen without it.
-//
-// A client is *offline* while it cannot reach the cluster. A breaker in this process then decides,
-// and tests the dependency with single calls, its *probes*. The cluster sees none of that. If the
-// calls end before the cluster returns, nothing would tell it of a recovery, and the circuit would
-// stay down. So the client remembers what it has seen, and reports that once, as an extra *item*
-// (an entry of a report). The cluster can count that item as a successful probe.
-//
-// For example, the last failure ends at 0 s, a successful probe begins at 5 s, and 16 more calls
-// succeed. At 9 s the client is online again, and the node's *view* of the circuit says that it is
-// still open. The item then has a failure age of 9 s, a probe age of 4 s, and 17 successes. It
-// names the view's *generation*, the number of the circuit's current state. No item is sent if the
-// circuit is closed, or if an operator has overruled it with a *mode*.
-//
-// See "Report an offline probe" in docs/internals/protocol.md.
+// This file tells the cluster of a recovery that the client has seen without it. See "Offline
+// probes" in docs/internals/mechanisms.md.
 
 // offlineCalls are what a circuit has seen of its dependency while it was offline.
 type offlineCalls struct {

@@ -7,44 +7,13 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// This file keeps the outcomes of one circuit until they are reported.
-//
-// A client does not report each call. It adds outcomes up in *items*, the entries of a report. An
-// item has counts, from which the cluster can still tell failures in a row. For example, the calls
-// F F S F F F S F (F for a failure, S for a success) give 6 failures and 2 successes. The item also
-// says that 2 failures came before the first success (*leading*), that 1 came after the last
-// success (*trailing*), and that at most 3 came in a row.
-//
-// A new item begins for another generation, for a probe, and for a failure that another rule of the
-// policy counts than the failure before it. At most 128 items wait. Further outcomes, and those
-// that have waited too long, become *old*: they count only in the totals, so that they cannot open
-// a circuit that has recovered.
-//
-// Terms:
-//   - generation: a number that the cluster raises when a circuit changes its state, and when an
-//     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in which
-//     it was admitted.
-//   - totals: the circuit's statistics. An outcome that is reported with generation 0 counts only
-//     there, and cannot change the circuit's state.
-//   - probe: a real call that tests whether the dependency is back, while the circuit is half-open.
-//   - class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
-//     class.
-//   - facts: what the client reads from an error, such as its status and its code.
-//   - slow call: a call that runs for longer than the policy's slow_call_duration.
-//   - sampled call: in a large fleet, a client picks a random share of its calls, and reports those
-//     at once. Only these sampled calls count for failures in a row.
-//   - regular report: the report of all waiting outcomes, about once a second.
-//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
-//     and whether the call is a probe.
-//   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
-//
-// See "Items" in docs/internals/protocol.md.
+// This file keeps the outcomes of one circuit until they are reported. See "Items" in
+// docs/internals/mechanisms.md.
 
 const (
 	MaxItems   = 128
 	MaxClasses = 16
-	// The most entries in the order of a tally. A longer order is not sent: the node can do
-	// without.
+	// A longer order is not sent: the node can do without.
 	maxRuns = 256
 	// The node's limit for each count of an item. A busy process reaches it in a long outage.
 	maxCount = 1_000_000_000
@@ -91,8 +60,7 @@ func (s *counts) addTotals(other *counts) {
 	s.add(outcome.Rejected, other.Rejected)
 }
 
-// takeTotals removes as many outcomes as fit into an item: maxCount of each kind. It loses their
-// order.
+// takeTotals removes up to maxCount outcomes of each kind, and loses their order.
 func (s *counts) takeTotals() (part counts) {
 	var rest counts
 	for k, count := range [...]uint64{s.Successes, s.Failures, s.Slow, s.Ignored, s.Rejected} {
@@ -103,10 +71,8 @@ func (s *counts) takeTotals() (part counts) {
 	return part
 }
 
-// A tally describes a sequence of calls: their counts, their failures by class, and their order.
-// Each entry of order stands for equal outcomes in a row. It is 4 times their number, plus 1 for
-// failures or 2 for slow calls. So three successes and then two failures are [4 × 3, 4 × 2 + 1] =
-// [12, 9].
+// A tally describes a sequence of calls. Each entry of order stands for equal outcomes in a row: 4
+// times their number, plus their outcome.Kind.
 type tally struct {
 	counts
 	classes map[string]uint64
@@ -118,8 +84,7 @@ func (t *tally) count(o *outcome.Outcome, count uint64, withOrder bool) {
 	if o.Class != "" {
 		t.countClass(o.Class, count)
 	}
-	// The kinds 0, 1 and 2 are success, failure and slow call. The higher kinds, ignored and
-	// rejected, are not part of the order.
+	// Ignored and rejected calls are not part of the order.
 	if last := len(t.order) - 1; !withOrder || o.Kind > outcome.Slow || last >= maxRuns {
 		return
 	} else if last >= 0 && outcome.Kind(t.order[last]%4) == o.Kind {
@@ -147,9 +112,7 @@ func (t *tally) merge(other *tally) {
 	}
 }
 
-// encode returns the tally as a message. period is nil, or has the calls since the last regular
-// report. The cluster computes failure rates from those. Their field in the message is named
-// "sample", but has nothing to do with sampled calls.
+// encode returns the tally as a message. period is nil, or has the calls for the field "sample".
 func (t *tally) encode(period *tally) base.CallResults {
 	results, ordered := base.CallResults{Summary: t.counts.Summary, Classes: t.classes}, t
 	if period != nil {
@@ -178,13 +141,12 @@ type item struct {
 	// calls counts a slow call when it becomes slow, and any other call at its end. results counts
 	// each success and failure at its end, slow or not.
 	calls, results tally
-	// The sampled calls.
+
 	sampled     counts
 	hasSlow     bool
 	lastFailure outcome.Failure
 	facts       outcome.FactEntries
-	// The name of the rule that counts the failures of the item: a class such as "503", or a range
-	// such as "5xx". It is "" for failures without a rule of their own.
+	// The rule that counts the item's failures, as in run.
 	rule string
 	// No further outcome belongs into the item.
 	complete bool
@@ -195,22 +157,18 @@ func (i *item) count(o *outcome.Outcome, count uint64, withOrder bool) {
 	if !o.WasSlow {
 		i.calls.count(o, count, withOrder)
 	}
-	// The kinds up to Failed are success and failure.
 	if o.Kind <= outcome.Failed {
 		i.results.count(o, count, withOrder)
 	}
 	i.hasSlow = i.hasSlow || o.WasSlow || o.Kind == outcome.Slow
 }
 
-// shorten cuts a long text of the last failure, to save memory. Only an item that still gets
-// outcomes keeps the whole text.
+// shorten saves the memory of a long text, once the item gets no more outcomes.
 func (i *item) shorten() { i.lastFailure.Shorten() }
 
 func (i *item) isEmpty() bool { return i.calls.Total() == 0 && !i.hasSlow }
 
-// encode returns the item as a message. report has the node's instructions on what to report.
-// period has the calls that count for rates, and can be nil. Secrets are not yet removed from the
-// text of the last failure.
+// encode returns the item as a message, whose reason is not cleaned yet. period can be nil.
 func (i *item) encode(circuit base.Name, report *base.Reporting, period *item) *base.ReportItem {
 	var calls, results *tally
 	if period != nil {
@@ -221,8 +179,6 @@ func (i *item) encode(circuit base.Name, report *base.Reporting, period *item) *
 		Reason: i.lastFailure.Text(), RetryAfterMs: i.lastFailure.RetryAfter.Milliseconds(),
 		Facts: i.facts.Encode(i.results.classes),
 	}
-	// Calls have noGeneration if they were admitted before the client knew the circuit's state. The
-	// node counts them for its current generation.
 	if i.generation != noGeneration {
 		encoded.Generation = &i.generation
 	}
@@ -231,8 +187,6 @@ func (i *item) encode(circuit base.Name, report *base.Reporting, period *item) *
 		ended := i.results.encode(results)
 		encoded.Results = &ended
 	}
-	// Consecutive has the calls that count for failures in a row. It is needed if the node asks for
-	// sampling (report.Share), or if not all calls of the item were sampled.
 	if i.generation != 0 && (report.Share != nil || i.sampled.Calls() != i.results.Calls()) {
 		encoded.Consecutive = &i.sampled.Summary
 	}
@@ -242,9 +196,7 @@ func (i *item) encode(circuit base.Name, report *base.Reporting, period *item) *
 // outcomes are all that a circuit has not reported. Their size is bounded.
 type outcomes struct {
 	items []item
-	// The calls of the current generation since the last regular report. Failures are often
-	// reported early, so a rate over all reports would look too high. The cluster computes rates
-	// only from these calls.
+	// The calls of the current generation since the last regular report, for the rates.
 	period item
 	// The old outcomes, which count only in the totals.
 	old item
@@ -271,8 +223,7 @@ func (w *outcomes) itemFor(g *grant, k outcome.Kind, rule string, now base.Insta
 }
 
 // expire makes the items old that began before the given time. They keep their classes and facts,
-// by which the cluster tells a wrong request such as a 404 from a real failure. The items of probes
-// stay as they are, because the node knows whether their permits are still valid.
+// which give their meanings. Those of probes stay: only the node knows if a permit is valid.
 func (w *outcomes) expire(before base.Instant) {
 	if w.period.began != 0 && w.period.began < before {
 		w.period = item{}
@@ -301,8 +252,7 @@ type TakenItem struct {
 	began base.Instant
 }
 
-// take removes all items. In a regular report, the last item of the current generation also carries
-// w.period, the calls for the rates.
+// take removes all items. In a regular report, the last of the current generation carries w.period.
 func (w *outcomes) take(circuit base.Name, report *base.Reporting, generation int64, regular bool) []TakenItem {
 	if len(w.items) == 0 && w.old.isEmpty() && w.period.began == 0 {
 		return nil
@@ -310,8 +260,6 @@ func (w *outcomes) take(circuit base.Name, report *base.Reporting, generation in
 	items := append(w.takeOld(), w.items...)
 	clear(w.items)
 	w.items = w.items[:0]
-	// carrier is the index of the item that carries the period. report.Rates says that the node
-	// wants the period.
 	period, carrier := w.period, -1
 	if regular {
 		w.period = item{}
@@ -328,9 +276,7 @@ func (w *outcomes) take(circuit base.Name, report *base.Reporting, generation in
 	}
 	taken := make([]TakenItem, len(items))
 	for index := range items {
-		// samples are the calls that this item adds to the rates, and not its sampled calls. The
-		// other items get an empty value, so that the node does not count their calls for the rates
-		// too.
+		// The other items get an empty sample, so that no call counts twice for the rates.
 		var samples *item
 		if index == carrier {
 			samples = &period

@@ -9,16 +9,8 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// These tests cover the bounds on outcomes that wait for a report. The outcomes are added up in
-// items, the entries of a report. Items that have waited too long are merged into one old item,
-// which counts only in the circuit's statistics and cannot open it. The old item is sent with
-// generation 0. (A generation is a number that rises with each change of the circuit's state, and
-// each call has the one in which it was admitted.) An item has room for 16 classes (kinds of
-// failures, such as "404"), and for 16 entries of facts (what the client has read from the errors).
-//
-// Terms:
-//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
-//     and so to which generation the call belongs.
+// These tests cover the bounds on outcomes that wait for a report. See "Items" in
+// docs/internals/mechanisms.md.
 
 // Each generation begins a new item. To save memory, the text of a failure is cut in all earlier
 // items, and in the old one. That must not change the text that the cluster gets.

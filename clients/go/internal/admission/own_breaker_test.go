@@ -8,11 +8,6 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// A client that has lost its cluster decides with an offline breaker in its process. That breaker
-// begins open if the shared circuit was open, and then tests the dependency with single calls, its
-// probes. To choose their times, the client models the breaker that this process would have without
-// Brama: the own breaker. That model takes each rejected call for a failure.
-//
 // A failed probe is followed by the next after 5 s, until this process has had 5 real failures.
 // From then on, probes come when the own breaker would probe: every 60 s after it has opened.
 

@@ -8,50 +8,19 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// This file asks the cluster for permits, and hands them to calls.
-//
-// A half-open circuit tests its dependency with a real call, the *probe*. A fleet of 1,000 clients
-// must not send 1,000 probes. So a client first asks the cluster for a *permit*, and by default the
-// cluster gives out one at a time. A refusal states a pause, during which the client rejects calls
-// without asking.
-//
-// A permit can arrive after its caller has left. A call waits for a permit for at most a quarter of
-// its timeout. For example, a call with a timeout of 20 ms waits for 5 ms, but the answer takes
-// 8 ms. The client then keeps the permit for the next call. Otherwise calls with short timeouts
-// would never probe. If no call takes it in time, the client gives it back, by reporting it with
-// the outcome "ignored".
-//
-// If the requests get no answer for 3 s (by default), this circuit alone goes *offline*: a breaker
-// in this process decides. Calls still cause a request, at most one a second, but do not wait for
-// its answer.
-//
-// Terms:
-//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
-//     and when to report them.
-//   - generation: a number that the cluster raises when a circuit changes its state, and when an
-//     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in which
-//     it was admitted.
-//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
-//     and whether the call is a probe.
-//   - sibling: a call that begins before a probe of its circuit has run for 100 ms, as in a group
-//     of parallel calls.
-//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
-//     the calls of that circuit.
-//
-// See "Probes" in docs/internals/protocol.md.
+// This file asks the cluster for permits, and hands them to calls. See "Probes" in
+// docs/internals/mechanisms.md.
 
 const (
 	// The shortest pause after a request that has brought no permit.
 	minAskPause = 20 * time.Millisecond
-	// The pause between requests for a permit while the circuit is offline, because these requests
-	// get no answer.
+	// The pause between requests while the circuit is offline because they get no answer.
 	unansweredPause = time.Second
 	// The client keeps an unused permit for this time. Meanwhile no other process can use it.
 	permitWaitLimit = time.Second
 )
 
-// decideProbe decides about a call while the view says to ask for a permit. It returns a grant that
-// admits the call, a time until which the call waits, or neither for a rejection.
+// decideProbe is decide while the view says to ask for a permit.
 func (g *Gate) decideProbe(now base.Instant, call *caller) (*grant, base.Instant) {
 	if g.probes.coversCall(now) {
 		return nestedGrant, 0
@@ -83,8 +52,7 @@ type PermitAnswer struct {
 	AskedAt base.Instant
 	// Result is empty if no node has answered.
 	Result base.PermitResult
-	// IsUnsure says that the cluster may have granted the permit, although no answer has come. The
-	// client then gives it back.
+	// The cluster may have granted the permit without an answer, so the client gives it back.
 	IsUnsure bool
 }
 
@@ -134,8 +102,7 @@ func (g *Gate) OnPermitAnswer(life context.Context, asked PermitAnswer) {
 	}
 }
 
-// GiveUpPermit waits until a running request for a permit has ended. It then gives the permit back
-// to the cluster, unless a call has taken it.
+// GiveUpPermit waits for a running request, and gives back the permit if no call has taken it.
 func (g *Gate) GiveUpPermit(ctx context.Context) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -9,42 +9,13 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// This file tracks the running probes of this process, and the calls that begin beside them. Such
-// calls are normally rejected. They wait only after the client has seen their rejection cancel
-// probes.
-//
-// A half-open circuit admits one call as a *probe* of its dependency, and rejects the others.
-// Another call of the circuit is a *sibling* of the probe if it begins before the probe has run for
-// 100 ms. Some programs start several calls as a group, and cancel all of them at the first error.
-// In such a program, the rejection of a sibling cancels the probe, so the circuit would never
-// close. The cure is that siblings wait for the probe's end, instead of being rejected.
-//
-// For example, a group starts 3 calls. The first becomes the probe, and succeeds after 80 ms. The
-// other two wait until the client has reported that success and the cluster has answered. The
-// circuit is then closed, and admits them.
-//
-// A probe can hang, so a waiting sibling becomes *overdue* after 30 s, or after a quarter of its
-// timeout if that is shorter. The first 8 overdue siblings of a probe are admitted, and their
-// outcomes cannot change the circuit's state. Further siblings keep waiting. They are rejected when
-// their timeout has passed, or after 2 minutes if they have none.
-//
-// Terms:
-//   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
-//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
-//     and whether the call is a probe.
-//   - inner call: a call that begins inside another call of the same circuit, its outer call.
-//   - offline breaker: an ordinary breaker in this process. It decides while the cluster cannot,
-//     and while the cluster has suspended this client because only its calls fail.
-//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
-//     the calls of that circuit.
-//
-// See "Probes" in docs/internals/protocol.md.
+// This file tracks the running probes of this process, and the calls that begin beside them. See
+// "Probes" and "Siblings" in docs/internals/mechanisms.md.
 
 const (
 	// A call that begins before a probe is this old is its sibling.
 	siblingAge = 100 * time.Millisecond
-	// After this time, the siblings of a probe are overdue, and an offline breaker admits another
-	// probe.
+	// After this time, siblings are overdue, and an offline breaker admits another probe.
 	probeWaitLimit = 30 * time.Second
 	// So many overdue siblings of one probe pass without a permit.
 	maxOverdue = 8
@@ -57,20 +28,17 @@ const (
 // too.
 var overdueGrant = &grant{epoch: math.MaxUint64}
 
-// probes are the probes of this process in one half-open period. Their methods need the lock of the
-// Gate.
+// probes are those of this process in one half-open period. They need the lock of the Gate.
 type probes struct {
 	// The probes that run, or whose report has no answer yet.
 	pending []ownProbe
 	// Siblings wait, because their rejection has been seen to cancel probes.
 	siblingsWait bool
-	// An inner call of a probe must be admitted, or the probe would always fail. This flag says
-	// that a probe has failed because its own circuit rejected such a call. So the client cannot
-	// recognize the inner calls of this program, and now admits all calls while a probe runs.
+	// A probe has failed because its inner call was not recognized. So all calls pass beside a
+	// probe.
 	hidesInnerCalls bool
 }
 
-// An ownProbe is one probe of this process.
 type ownProbe struct {
 	grant *grant
 	// endedAt is Never while the probe runs.
@@ -79,17 +47,13 @@ type ownProbe struct {
 	passed int
 	// When a sibling was last rejected with an error that no fallback has answered, or 0.
 	rejectedAt base.Instant
-	// The siblings of this probe wait as an experiment, because several earlier probes were
-	// cancelled without a clear cause.
+
 	isTrial bool
-	// This call has waited as a sibling before it became a probe. Its caller can be about to give
-	// up anyway, so its cancellation proves nothing.
+	// The probe has first waited as a sibling. Its caller may give up anyway, which proves nothing.
 	hasAwaitedProbe bool
-	// Cancellations without a clear cause are counted, but only once for all probes that run at the
-	// same time. This flag says that another probe has been counted for this one.
+	// Another probe has counted the late round of this one.
 	isRoundCounted bool
-	// hasRejectedSibling says that a sibling of the probe was rejected. sent says that the outcome
-	// of the probe is in a report that has no answer yet.
+	// sent says that the outcome of the probe is in a report that has no answer yet.
 	hasRejectedSibling, sent bool
 }
 
@@ -104,16 +68,14 @@ func (p *probes) begin(probe *grant, now base.Instant) *grant {
 	return probe
 }
 
-// coversCall reports whether all calls are admitted now as inner calls. That is so while a probe
-// runs, for at most 30 s, if hidesInnerCalls is set.
+// coversCall reports whether all calls are admitted now as inner calls.
 func (p *probes) coversCall(now base.Instant) bool {
 	return p.hidesInnerCalls && slices.ContainsFunc(p.pending, func(probe ownProbe) bool {
 		return probe.isRunning() && now.Since(probe.began) < probeWaitLimit
 	})
 }
 
-// detains reports whether a call that has asked at askedAt waits as the sibling of a probe. If not,
-// the call is going to be rejected, and detains notes that in the probes whose sibling it is.
+// detains reports whether a call waits as a sibling. If not, it notes the rejection in its probes.
 func (p *probes) detains(askedAt base.Instant, canWait bool) bool {
 	if canWait && slices.ContainsFunc(p.pending, func(probe ownProbe) bool { return p.isAwaited(&probe, askedAt) }) {
 		return true
@@ -141,8 +103,7 @@ func (p *probes) passesOverdue(askedAt base.Instant) bool {
 	return false
 }
 
-// awaitedUntil says until when a sibling that has asked at askedAt has a reason to wait. That is
-// the end of its last probe, plus the time answer, which the cluster has to answer the report.
+// awaitedUntil is the end of a sibling's last probe, plus the time for the cluster's answer.
 func (p *probes) awaitedUntil(askedAt base.Instant, answer time.Duration) (until base.Instant) {
 	for _, probe := range p.pending {
 		if probe.hasSibling(askedAt) {
@@ -165,8 +126,7 @@ func (p *probes) end(granted *grant, o *outcome.Outcome) {
 	if probe := p.find(granted); probe != nil {
 		probe.endedAt = base.Now()
 	}
-	// Siblings need not wait for a report in two cases. A probe of the offline breaker has no
-	// permit to report. A probe that the policy counts as slow was reported when it became slow.
+	// No report is awaited without a permit, and a slow probe was reported when it became slow.
 	if granted.permit == "" || o.WasSlow {
 		p.forget(func(probe ownProbe) bool { return probe.grant == granted })
 	}

@@ -15,24 +15,7 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// These tests cover ReadyIn and WaitReady, which tell a consumer of a queue when to try its next
-// call. An open circuit is ready when its open period ends. A half-open or stopped circuit admits
-// some calls, so it is ready until it rejects one. That rejection begins a pause, the backoff.
-//
-// Terms:
-//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
-//     and when to report them.
-//   - stop: an adaptive circuit rejects nearly all calls of the fleet, because its dependency is
-//     down.
-//   - mode: an operator's order to reject all calls of a circuit, or to admit all.
-//   - probe: a real call that tests whether the dependency is back, while the circuit is half-open.
-//   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
-//   - offline: the client cannot reach a node that has a quorum.
-//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
-//     the calls of that circuit.
-//   - quorum: a node has a quorum while it is in touch with a majority of the nodes. Only then are
-//     its answers sure to be current.
-//   - stream: a connection on which a node sends each change of a circuit at once.
+// These tests cover ReadyIn and WaitReady. See "Readiness" in docs/internals/mechanisms.md.
 
 const (
 	closedView   = `{"admit": "all", "state": "closed", "generation": 1}`

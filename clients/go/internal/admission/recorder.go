@@ -8,62 +8,21 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// This file counts the end of each call, and decides when the cluster must learn of it.
+// This file counts the end of each call, and decides when the cluster must learn of it. See "When
+// to report" and "Sampling" in docs/internals/mechanisms.md.
 //
-// One request for each call would overload the cluster, but a failure must reach it quickly. So
-// most outcomes wait for the *regular report*, about once a second. An outcome that can change a
-// decision causes an *early report* at once. The node says which outcomes these are. For example,
-// 500 successes in a second cause one report, and a failure after them can cause another at once.
-//
-// The cluster counts failures in a row in the order in which they arrive. In a large fleet,
-// unrelated failures would seem to come in a row, because the successes between them arrive later.
-// So there the node asks the client to *sample* a random share of its calls, such as 1 %, both
-// successes and failures. Sampled calls are reported early, and only sampled calls count for
-// failures in a row.
-//
-// End counts a call on one of three paths. The first two are *fast paths*:
-//   - A plain success of a healthy circuit only raises a counter.
-//   - After a failure, outcomes that change no decision are added directly to the item of that
-//     failure. Such a series of outcomes is a *streak*.
-//   - All others take the general path, which ends in record.
-//
-// Terms:
-//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
-//     and when to report them.
-//   - item: one entry of a report. It has the added-up outcomes of some calls of one circuit.
-//   - generation: a number that the cluster raises when a circuit changes its state, and when an
-//     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in which
-//     it was admitted.
-//   - totals: the circuit's statistics. An outcome that is reported with generation 0 counts only
-//     there, and cannot change the circuit's state.
-//   - epoch: a counter of this client for one circuit. It rises when the calls so far become out of
-//     date, as after a recovery. Calls of an earlier epoch cannot change the circuit's state.
-//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
-//     and whether the call is a probe.
-//   - probe: a real call that tests whether the dependency is back, while the circuit is half-open.
-//   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
-//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
-//     the calls of that circuit.
-//
-// See "When to report" in docs/internals/protocol.md.
+// End has two fast paths: a success of a healthy circuit only raises a counter, and a streak adds
+// to the item of a failure. All other calls take the general path, which ends in record.
 
-// When the calls of this process reach the policy's failure rate, the gate asks for a report. This
-// is the least time between two such reports.
+// The least time between two reports that the own rate causes.
 const rateReportGap = 100 * time.Millisecond
 
-// End counts the end of a call, and returns the outcome that was counted. The *ticket* t is what
-// the client has remembered about the call since its admission.
-//
-// The counted outcome can differ from o. A failure is ignored if the policy ignores its *class*,
-// which is its kind, such as "timeout" or "503". A timeout is ignored if the wait for admission or
-// a *stall* has used up much of the call's time. A stall is a time in which this process did not
-// run, as in a long garbage collection.
+// End counts the end of a call, and returns the outcome that was counted. That is Ignored if the
+// policy ignores the class, or if lost time excuses a timeout.
 func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	var now base.Instant
 	var stalled time.Duration
-	// A call is *slow* if it runs for longer than the policy's slow_call_duration. With such a
-	// policy, each call has a timer, whose serial is not 0. Only those calls and timeouts need the
-	// clock here.
+	// Only calls that can become slow and timeouts need the clock here.
 	if t.timer.serial != 0 || o.Class == outcome.ClassTimeout {
 		now = base.Now()
 		stalled = g.env.Stalls.Before(now)
@@ -71,13 +30,11 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	if o.Class == outcome.ClassTimeout && t.hasLostTime(now, stalled) {
 		o = outcome.Outcome{Kind: outcome.Ignored, Cancelled: o.Cancelled}
 	} else if o.Kind == outcome.Failed && g.load.isCounted() {
-		// The circuit is adaptive. The cluster wants to know after how long its calls fail.
 		o.AddDuration(t.AdmittedAt)
 	}
 	if t.probing.Load() {
 		t.probing.Store(false)
 	}
-	// Calls that begin inside this call can be admitted as a part of it. That ends now.
 	if t.outer != nil {
 		t.outer.progress.Store(outerEnded)
 	}
@@ -86,51 +43,35 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	if o.Kind == outcome.Succeeded {
 		g.allSuccesses.Add(1)
 	}
-	// An adaptive circuit can limit how many calls run at a time. t.cohort is the counter in which
-	// the call was counted as running, and load.end frees its place.
 	if t.cohort != nil {
 		g.load.end(t, &o)
 	}
-	// If the timer no longer runs, it has counted the call as slow already. becomesSlow says that
-	// the call is slow, but has ended before the timer noticed that.
+	// A stopped timer has counted the call as slow already. A call can also end before it fires.
 	becomesSlow := false
 	if t.timer.serial != 0 {
 		slowAt, running := g.timed.stop(t.timer)
 		becomesSlow = running && now.Add(-stalled) >= slowAt
 		o.WasSlow = becomesSlow || !running
 	}
-	// Only a probe has t.period: the probes of its half-open period. endProbe wakes the calls that
-	// wait for this probe.
 	if t.period != nil {
 		g.endProbe(t.grant, &o)
 	}
-	// TypeClass is the name of the error's type. It becomes the class if the policy has a rule for
-	// it.
 	if o.TypeClass != "" {
 		if _, hasRule := g.view.classes[o.TypeClass]; hasRule && !g.view.ignores(o.Class) {
 			o.Class = o.TypeClass
 		}
 	}
-	// t.slotOwner is set if this call ran inside another call, and used that call's place in the
-	// limit. progress counts the failures of such inner calls. After a few, they need their own
-	// place.
 	if t.slotOwner != nil && o.Kind == outcome.Failed && !g.view.ignores(o.Class) {
 		t.slotOwner.progress.Add(1)
 	}
-	// g.breaker is the *offline breaker*, an ordinary breaker in this process. It exists while the
-	// cluster cannot decide, and while the cluster has suspended this client because only its calls
-	// fail. If the dependency recovers while the client is offline, the cluster must learn of that
-	// later. So noteOfflineCall keeps a record, until that record is reported.
 	if g.breaker != nil || g.offlineCalls.generation != 0 {
 		g.noteOfflineCall(t, &o)
 	}
-	// g.share is the probability that a success is sampled, or 0 if the node asks for no sampling.
 	draw := 0.0
 	if g.share > 0 {
 		draw = rand.Float64()
 	}
-	// The first fast path. g.quiet is the current grant while the circuit is healthy, and otherwise
-	// nil. g.room is the most successes that may be counted here before a report can be due.
+	// The first fast path.
 	if t.grant == g.quiet && o.Kind == outcome.Succeeded && !o.WasSlow && draw >= g.share && g.successes < g.room {
 		if g.successes++; g.successes == 1 {
 			g.successesSince = base.Now()
@@ -142,7 +83,7 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 		return o.Kind
 	}
 
-	// The general path. refreshBreaker creates or drops the offline breaker if that is due.
+	// The general path.
 	var counted *item
 	now = base.Now()
 	g.settle(now)
@@ -163,16 +104,13 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	case !o.WasSlow || t.permit == "":
 		counted = g.countResult(t.grant, &o, draw, now)
 	}
-	// refresh recomputes the gate's state, and whether the first fast path applies.
 	if g.refresh(now); o.Kind == outcome.Failed && counted != nil {
 		g.beginStreak(t.grant, counted, &o)
 	}
 	return o.Kind
 }
 
-// shareOf is the probability that a call with this outcome is sampled, if the node asks for
-// sampling.
-// The node can want failures to be sampled FailureFactor times as often as successes.
+// shareOf is the probability that a call with this outcome is sampled.
 func (g *Gate) shareOf(k outcome.Kind) float64 {
 	if k == outcome.Failed && g.report.FailureFactor > 1 {
 		return g.share * g.report.FailureFactor
@@ -180,36 +118,27 @@ func (g *Gate) shareOf(k outcome.Kind) float64 {
 	return g.share
 }
 
-// countResult counts a success or a failure. The call is sampled if draw, a random number from 0 to
-// 1, is below the result of shareOf. countResult returns the call's item. It returns nil for a
-// probe, and for a call of an earlier generation or epoch.
+// countResult counts a success or a failure. draw, from 0 to 1, decides whether it is sampled. The
+// result is its item, or nil for a probe and for a call of an earlier generation or epoch.
 func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now base.Instant) *item {
-	// g.report has the node's instructions on what to report. Without its field Share, each call
-	// counts as sampled.
 	report, isFailure := &g.report, o.Kind == outcome.Failed
 	sampled := report.Share == nil || draw < g.shareOf(o.Kind) || granted.permit != ""
 	i := g.record(granted, o, 1, now)
 	if sampled {
 		i.sampled.add(o.Kind, 1)
 	}
-	// The dependency has asked for a pause, and the node wants to know at once. That failure must
-	// be the last outcome of its item, so the item is marked as complete.
+	// An item states only the time to retry of its last failure, so nothing may follow this one.
 	if o.RetryAfter > 0 && report.RetryAfter {
 		i.complete = true
 		g.hurry(Urgent)
 	}
-	// g.own models the breaker that this process would have without Brama. It rejects no call, and
-	// only tells the offline breaker when to probe again. A success resets it. view.offline has the
-	// policy's rules for a breaker in this process.
 	if isFailure {
 		g.own.add(1, true, &g.view.offline, now)
 	} else {
 		g.own = ownBreaker{}
 	}
 	b := g.breaker
-	// A probe of the offline breaker closes that breaker, or opens it again. The breaker admits
-	// another probe if the first has run for 30 s. The success of the first probe still counts
-	// after that, but its failure does not.
+	// If another probe has replaced this one, its success still counts, but not its failure.
 	if b.owns(granted) && (b.probe == granted || !isFailure) {
 		g.endLocalProbe(o, now)
 		return nil
@@ -217,8 +146,7 @@ func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now
 	if !g.isOrdinary(granted) {
 		return nil
 	}
-	// report.Failures asks for each failure at once. Without sampling, the first success after a
-	// failure is urgent too, because it ends the cluster's count of failures in a row.
+	// The first success after a failure is urgent too, because it ends the cluster's count.
 	if (isFailure && report.Failures) || (!isFailure && g.reportNextSuccess) {
 		g.hurry(Urgent)
 	} else if sampled && report.Share != nil {
@@ -226,15 +154,12 @@ func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now
 	}
 	if isFailure {
 		g.reportNextSuccess = g.reportNextSuccess || (report.Failures && report.Share == nil)
-		// g.runs counts the failures in a row of this process. If they are enough to open the
-		// circuit, extendRun makes new calls wait for the cluster's answer, or opens the offline
-		// breaker.
 		g.extendRun(i, o, sampled, now)
 	} else {
 		g.reportNextSuccess, g.runs = false, g.runs[:0]
 	}
-	// Two sets of recent calls are checked against the policy's failure rate. b.window opens the
-	// offline breaker. g.recent only causes a report, so that the cluster can decide.
+	// b.window opens the offline breaker. g.recent only causes a report, so that the cluster
+	// decides.
 	rules := &g.view.offline
 	if b != nil && b.state == base.StateClosed && rules.Rate > 0 {
 		if b.window.add(o.Kind, 1, rules, now); b.window.reachesRate(rules, now) {
@@ -249,11 +174,7 @@ func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now
 	return i
 }
 
-// hurry asks for a report now. It asks only once for each urgency, until the outcomes are taken.
-// The urgencies are:
-//   - Early: an early report that a busy node may delay for a moment, as for a sampled call.
-//   - Urgent: an early report that the node must not delay, because a decision depends on it.
-//   - Regular: the regular report, before its time. The cluster computes rates only from those.
+// hurry asks for a report, once for each urgency until the outcomes are taken.
 func (g *Gate) hurry(why Urgency) {
 	if g.hurried&why == 0 {
 		g.hurried |= why
@@ -261,13 +182,10 @@ func (g *Gate) hurry(why Urgency) {
 	}
 }
 
-// watchesRate reports whether the gate compares its own recent calls with the policy's failure
-// rate.
 func (g *Gate) watchesRate() bool { return g.report.Rates && g.view.offline.Rate > 0 }
 
-// isFailing reports whether the recent calls of this process reach the failure rate. The policy
-// also needs a minimum number of calls. So even a success can then open the circuit, if it is the
-// call that reaches that minimum.
+// isFailing reports whether the own rate is reached, perhaps with too few calls. Even a success can
+// then open the circuit, by completing the minimum.
 func (g *Gate) isFailing(now base.Instant) (failing bool) {
 	if g.watchesRate() {
 		failing, _ = g.recent.evaluate(&g.view.offline, now)
@@ -275,25 +193,19 @@ func (g *Gate) isFailing(now base.Instant) (failing bool) {
 	return failing
 }
 
-// isOrdinary reports whether the call belongs to the current generation and epoch, and has no
-// permit. Only such calls count for failures in a row and for rates.
+// isOrdinary reports whether the call counts for runs and rates.
 func (g *Gate) isOrdinary(granted *grant) bool {
-	// g.current is the grant that a call would get now. A call has noGeneration if it was admitted
-	// while the circuit had no view.
 	return granted.epoch == g.current.epoch && granted.permit == "" &&
 		(granted.generation == g.current.generation || granted.generation == noGeneration)
 }
 
-// isOldProbe reports whether the call is a probe of an earlier epoch. Its outcome is out of date,
-// so it is reported as ignored, which gives its permit back.
+// isOldProbe reports whether the call is a probe of an earlier epoch, which counts as ignored.
 func (g *Gate) isOldProbe(granted *grant) bool {
 	isProbe := granted.permit != "" || g.breaker.owns(granted)
 	return isProbe && granted.epoch != g.current.epoch
 }
 
-// beginEpoch makes all calls so far count in the totals only, also those that still run. Their
-// failures say nothing about the present: the dependency has recovered, or the cluster was
-// replaced.
+// beginEpoch makes all calls so far count in the totals only, also those that still run.
 func (g *Gate) beginEpoch(now base.Instant) {
 	g.settleSuccesses()
 	g.current = &grant{generation: g.current.generation, epoch: g.current.epoch + 1}
@@ -309,19 +221,15 @@ func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base
 	if g.isOldProbe(granted) {
 		granted, o = &grant{generation: granted.generation, epoch: g.current.epoch, permit: granted.permit}, &outcome.Outcome{Kind: outcome.Ignored}
 	}
-	// A late call is one of an earlier generation. Each switch between late and current calls would
-	// begin a new item, and the number of items is limited. So late calls share the item w.old,
-	// which counts only in the totals.
+	// Each switch between late and current calls would begin an item, so late ones share w.old.
 	late := granted.generation != noGeneration && granted.generation < max(g.current.generation, 1)
 	i, rule := &w.old, g.view.ruleOf(o.Class)
-	// Alone says that the client has no cluster or is closed. All outcomes then go to w.old. A late
-	// call keeps its generation if it has a permit, or if the dependency has asked for a pause.
+	// A late call keeps its generation if it has a permit, or if the dependency has asked for a
+	// pause.
 	if !g.env.Alone.Load() && granted.epoch == g.current.epoch && (!late || granted.permit != "" || o.RetryAfter > 0) {
-		// Begin a new item if the last one cannot store the details of this failure.
 		w.makeRoomFor(&o.Failure)
 		i = w.itemFor(granted, o.Kind, rule, now)
 	}
-	// report.Order says that the node also wants the order of successes and failures.
 	i.count(o, count, g.report.Order && i != &w.old)
 	if o.Kind == outcome.Failed {
 		// A streak reads no clock, so its first failure gives the time.
@@ -331,17 +239,13 @@ func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base
 	if granted.permit != "" {
 		g.hurry(Urgent)
 	} else if g.hasPeriod(granted) && g.isOrdinary(granted) {
-		// w.period adds up the calls since the last regular report, from which the cluster computes
-		// rates. It has nothing to do with the half-open period of a probe.
 		if w.period.began == 0 {
 			w.period.began = now
 		}
 		w.period.count(o, count, g.report.Order)
-		// The kinds up to Failed are success and failure.
 		if o.Kind <= outcome.Failed && g.watchesRate() {
 			g.recent.add(o.Kind, count, &g.view.offline, now)
 		}
-		// The node can ask for a regular report after each EveryCalls calls.
 		if limit := g.report.EveryCalls; limit > 0 && w.period.calls.Calls() >= limit {
 			g.hurry(Regular)
 		}
@@ -349,29 +253,25 @@ func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base
 	return i
 }
 
-// keepFailure stores the text of a failure in its item, and its facts: what the client has read
-// from the error, such as a status. A client without a cluster keeps no text, because no report
-// would ever take it away.
+// keepFailure stores the text and the facts of a failure. The item of a standalone client gets no
+// text, because no report would ever take it away.
 func (g *Gate) keepFailure(i *item, o *outcome.Outcome) {
 	g.lastText.Keep(&o.Failure)
 	if !g.env.Settings.Standalone {
 		i.lastFailure = o.Failure
 	}
-	// Only the first items get facts, so that all items of a circuit fit into one request.
 	if w := &g.outcomes; o.Facts != nil && (i == &w.old || len(w.items) <= maxItemsWithFacts) {
 		i.facts.Add(&o.Failure, o.DurationMs)
 	}
 }
 
-// hasPeriod reports whether the call also counts among the calls since the last regular report,
-// which the cluster needs for rates.
+// hasPeriod reports whether the call also counts in outcomes.period.
 func (g *Gate) hasPeriod(granted *grant) bool {
 	return granted.generation > 0 && (g.report.Rates || g.report.EveryCalls > 0)
 }
 
-// settle brings the outcomes up to date. It moves the counts of the fast paths into items, reacts
-// to a long stall of the process, and lets items that are older than maxAge count only in the
-// totals. It must precede each use of the outcomes, and each change of the current grant.
+// settle moves the counts of the fast paths into items, handles a pause of the process, and expires
+// items. It must precede each use of the outcomes, and each change of the current grant.
 func (g *Gate) settle(now base.Instant) {
 	g.streak.grant = nil
 	g.settleSuccesses()
@@ -379,12 +279,10 @@ func (g *Gate) settle(now base.Instant) {
 		g.outcomes.old.calls.add(outcome.Rejected, g.rejections.Swap(0))
 	}
 	if p := g.env.Stalls.PauseBefore(now); p != g.settledPause {
-		// The process has stood still for 3 s or more. The calls that were running meanwhile count
-		// only in the totals. Those that had ended before stay as they are.
+		// The calls that ran during the pause count only in the totals.
 		g.settledPause, g.current = p, &grant{generation: g.current.generation, epoch: g.current.epoch + 1}
 		if !g.env.Alone.Load() {
-			// The view can be out of date too, so calls wait for a fresh one until staleUntil.
-			// endHold forgets the failures in a row, and ends any wait of calls for their report.
+			// The view can be out of date too.
 			g.staleUntil = now.Add(g.env.Settings.AcquireTimeout)
 			g.endHold()
 		}
@@ -396,7 +294,6 @@ func (g *Gate) settle(now base.Instant) {
 // settleSuccesses moves the successes of the fast path into their item.
 func (g *Gate) settleSuccesses() {
 	if count := g.successes; count > 0 {
-		// As on the general path, a success resets the model g.own.
 		g.successes, g.own = 0, ownBreaker{}
 		if i := g.record(g.current, &outcome.Outcome{Kind: outcome.Succeeded}, count, g.successesSince); g.report.Share == nil {
 			i.sampled.add(outcome.Succeeded, count)

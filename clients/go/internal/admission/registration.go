@@ -8,34 +8,8 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// This file creates a circuit in the cluster, with the policy that the program has declared.
-//
-// The cluster counts the calls of a circuit only after a client has *registered* it, with the
-// policy that the program declares. Until then the circuit is *missing*. The cluster removes idle
-// circuits, so a later call can have to register the circuit again. A circuit that somebody has
-// *unregistered* on purpose must stay gone. For that, the client sends the field seen: the
-// *revision* (the position in the cluster's log) at which it last saw the circuit exist. The
-// cluster does not create a circuit that was unregistered after that revision.
-//
-// An existing circuit normally keeps its policy. A program can choose that its declared policy
-// *follows the deployment* instead. The cluster then uses the policy of the service's process that
-// has started last. For example, a rollout changes max_attempts from 5 to 10. The first new process
-// sets 10, and a process that started earlier cannot set 5 again.
-//
-// If a declared policy does not apply, the node's answer has a *note* that says why. The client
-// logs each kind of note once for a circuit.
-//
-// Terms:
-//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
-//     and when to report them.
-//   - offline breaker: an ordinary breaker in this process. It decides while the cluster cannot,
-//     and while the cluster has suspended this client because only its calls fail.
-//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
-//     the calls of that circuit.
-//
-// A Sync is the request with which a client registers circuits, reports outcomes and reads views.
-//
-// See "Register" in docs/internals/protocol.md.
+// This file creates a circuit in the cluster, with the policy that the program has declared. See
+// "Registration" in docs/internals/mechanisms.md.
 
 // The pause after the cluster has refused a registration.
 const registerPause = 10 * time.Second
@@ -47,9 +21,7 @@ type Registration struct {
 	Metadata map[string]string
 	// Follows says that the policy follows the deployment.
 	Follows bool
-	// Classes and OfflineRules decide while the cluster does not have the circuit. Classes has the
-	// declared rules for kinds of failures, such as "503". OfflineRules returns the rules of the
-	// offline breaker: the given defaults, overridden by the declared policy.
+	// These decide while the circuit is missing. OfflineRules lays the policy over the defaults.
 	Classes      map[string]base.ClassRule
 	OfflineRules func(defaults OfflineRules) OfflineRules
 }
@@ -67,16 +39,15 @@ func (g *Gate) Declare(declared Registration) {
 	}
 }
 
-// WantedWithRegistration returns the circuit's entry for a Sync, if the program registers the
-// circuit explicitly. The entry lacks seen, so it also brings back an unregistered circuit.
+// WantedWithRegistration is the entry of an explicit registration. It lacks Seen, so it also brings
+// back an unregistered circuit.
 func (g *Gate) WantedWithRegistration() base.WantedCircuit {
 	entry := base.WantedCircuit{Name: g.name}
 	g.update(func(base.Instant) { entry.Register = g.registerMessage() })
 	return entry
 }
 
-// Wanted returns the circuit's entry for an ordinary Sync. Its tag identifies the gate's view, so
-// that the node can leave out a view that has not changed.
+// Wanted returns the circuit's entry for an ordinary Sync.
 func (g *Gate) Wanted() base.WantedCircuit {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -87,15 +58,13 @@ func (g *Gate) Wanted() base.WantedCircuit {
 	return entry
 }
 
-// registerMessage returns the registration as a message, and needs the lock held. The sender adds
-// the age of the process later, by which the cluster tells which process has started last.
+// registerMessage needs the lock held. The sender adds the age of the process.
 func (g *Gate) registerMessage() *base.CircuitRegistration {
 	r := &g.registration
 	return &base.CircuitRegistration{Policy: r.Policy, Metadata: r.Metadata, Follow: r.Follows && !g.hasFollowed}
 }
 
-// OnRegistered runs after the answer to a registration, and after the views in it. If the circuit
-// is still missing, the next attempt waits for registerPause.
+// OnRegistered runs after the answer to a registration, and after the views in it.
 func (g *Gate) OnRegistered() {
 	g.update(func(now base.Instant) {
 		if g.view.missing() && !g.unregistered {
@@ -104,8 +73,7 @@ func (g *Gate) OnRegistered() {
 	})
 }
 
-// needsRegistration reports whether the next guarded call must register the circuit, given that the
-// circuit is missing.
+// needsRegistration reports whether the next call must register a missing circuit.
 func (g *Gate) needsRegistration(now base.Instant) bool {
 	return !g.unregistered && g.awaitViewUntil == 0 && now >= g.registerAt
 }
@@ -130,8 +98,7 @@ func (g *Gate) OnFollowed() {
 func (g *Gate) TakeNote(kind string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	// The note "kept" says that an existing circuit keeps its policy. Only the first registration
-	// asks to follow the deployment, so the later ones can get this note. It is then misleading.
+	// Only the first registration follows the deployment, so "kept" for a later one would mislead.
 	if slices.Contains(g.noted, kind) || (kind == "kept" && g.registration.Follows) {
 		return false
 	}
@@ -139,9 +106,8 @@ func (g *Gate) TakeNote(kind string) bool {
 	return true
 }
 
-// followAfterRemoval runs after each new view, with the lock held. If a missing circuit exists
-// again, it sends the declared policy again. The reason is that a process with an older policy may
-// have created the circuit.
+// followAfterRemoval runs after each new view. If a missing circuit exists again, it sends the
+// declared policy again, because a process with an older one may have created the circuit.
 func (g *Gate) followAfterRemoval() {
 	if g.view.missing() {
 		g.hasFollowed = false

@@ -7,22 +7,8 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// This file makes the error of a rejected call: its cause, its reason and its time to retry.
-//
-// For example, a call of an open circuit gets the cause "open", the reason "connection refused"
-// (the last failure), and a retry in 42 s. An outage can reject thousands of calls a second, so
-// equal rejections share one error value. The map of explanations below says what each cause means.
-//
-// Terms:
-//   - gate: all that this process knows about one circuit. It admits or rejects that circuit's
-//     calls.
-//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
-//     and when to report them.
-//   - shedding: an adaptive circuit rejects a part of the calls, because its dependency is
-//     overloaded or down.
-//   - ramp: after a closing, the share of admitted calls rises gradually to all.
-//   - own breaker: a model of the breaker that this process would have without Brama. It only says
-//     when that breaker would probe.
+// This file makes the error of a rejected call: its cause, its reason and its time to retry. An
+// outage can reject thousands of calls a second, so equal rejections share one error value.
 
 // A rejected call that has no better hint can be tried again after this time.
 const retrySoon = 100 * time.Millisecond
@@ -57,7 +43,6 @@ var explanations = map[Cause]string{
 	causeOffline:   "this client decides without the cluster",
 }
 
-// A Rejection says why a gate has not admitted a call.
 type Rejection struct {
 	Circuit base.Name
 	State   base.State
@@ -96,8 +81,7 @@ func (g *Gate) reject(cause Cause, reason string, retry RetryHint) (*grant, base
 	return g.rejectIn(g.state, cause, reason, retry)
 }
 
-// rejectIn sets g.rejection. It returns nil and 0, which is how decide says that a call is
-// rejected. It allocates only if the rejection differs from the last one.
+// rejectIn sets g.rejection, and returns what decide returns for a rejection.
 func (g *Gate) rejectIn(state base.State, cause Cause, reason string, retry RetryHint) (*grant, base.Instant) {
 	next := Rejection{Circuit: g.name, State: state, Cause: cause, Reason: reason, Retry: retry}
 	switch {
@@ -135,8 +119,7 @@ func (g *Gate) awaitRampEnd(now base.Instant) {
 	}
 }
 
-// countRejection counts the call that reject has refused, and returns its error. The call also
-// counts for the own breaker, unless an operator, a ramp or shedding has stopped it.
+// countRejection counts the call that reject has refused, and returns its error.
 func (g *Gate) countRejection(now base.Instant) error {
 	g.rejections.Add(1)
 	g.backOff(now)

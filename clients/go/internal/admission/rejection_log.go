@@ -10,28 +10,16 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// This file writes the log lines about rejected calls.
-//
-// An outage can reject thousands of calls a second, on hundreds of circuits. So the log has no line
-// for a single rejection. It has one line when a circuit begins to reject calls, and one when it
-// admits all again. Two bounds apply. Each circuit gets at most one such pair of lines in 10 s. And
-// in each *period* of 10 s, the whole client writes at most 20 lines that name a circuit. It only
-// counts the further circuits that change.
-//
-// For example, if 100 circuits open at once, the log names 20 of them. After the period, it says
-// "80 more circuits reject calls".
-//
-// A Gate is the object that admits or rejects the calls of one circuit. It tells this log of both
-// changes.
+// This file logs when a circuit begins to reject calls, and when it admits all again. An outage can
+// hit hundreds of circuits, so the lines of a period are bounded. Further circuits are only
+// counted, as in "80 more circuits reject calls".
 
 const (
-	// In one period, a circuit gets at most one pair of lines, and at most maxRejectionLines lines
-	// name a circuit.
+	// In one period, a circuit gets one pair of lines, and the client names so many circuits.
 	rejectionPeriod   = 10 * time.Second
 	maxRejectionLines = 20
 )
 
-// A RejectionLog says when this process starts and stops rejecting the calls of a circuit.
 type RejectionLog struct {
 	log        *base.Log
 	background Spawner

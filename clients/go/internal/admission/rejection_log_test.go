@@ -9,13 +9,8 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// The log has a line when a circuit begins to reject calls, and one when it admits all again. It
-// names circuits in at most 20 lines in a period of 10 s, and only counts further changes. This
-// test opens 101 circuits, one of them repeatedly. After the period, the log must have caught up,
-// and must not quote the private reason.
-//
-// A Gate admits or rejects the calls of one circuit. The gates here have no cluster, and the test
-// opens and closes them by hand.
+// The test opens 101 standalone circuits, one of them repeatedly. After the period, the log must
+// have caught up, and must not quote the private reason.
 
 // endPeriod lets the log of rejections find that its period has passed.
 func endPeriod(g *Gate) {

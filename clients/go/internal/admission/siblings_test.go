@@ -7,17 +7,7 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// These tests cover the calls that begin together with a probe, the call with which a half-open
-// circuit tests its dependency. Such a call is a sibling. If rejected siblings make the program
-// cancel its probes, siblings wait for the probe instead. A sibling that has waited too long is
-// overdue, and up to 8 overdue siblings are admitted.
-//
-// A late round is a cancellation of probes that comes too long after a sibling's rejection to prove
-// that the rejection has caused it. Probes that run at the same time count as one round.
-//
-// Terms:
-//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
-//     and whether the call is a probe.
+// See "Siblings" in docs/internals/mechanisms.md.
 
 func TestASiblingThatCannotWaitIsOverdueAtOnce(t *testing.T) {
 	g, probes := standaloneGate(), probes{siblingsWait: true}

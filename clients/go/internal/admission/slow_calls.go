@@ -7,31 +7,15 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// This file notices calls that become slow while they still run.
-//
-// A policy can count a call as *slow* if it runs for longer than a given time. A dependency that
-// hangs ends no call, so the client cannot wait for the end. For example, with a time of 2 s, a
-// call that hangs for a minute is counted as slow after 2 s. One timer for each circuit, the
-// *timekeeper*, wakes the Gate when its next call can become slow.
-//
-// A *stall* is a time in which the process did not run, as in a long garbage collection. It is not
-// the dependency's fault, so it does not count: after a stall of 1 s, the call above becomes slow
-// 2 + 1 = 3 s after its start.
-//
-// Terms:
-//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
-//     the calls of that circuit.
-//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
-//     and whether the call is a probe.
-//   - ticket: what the client remembers about one call, from its admission to its end.
+// This file counts a call at the moment when it becomes slow, because a call that hangs never ends.
+// Stalls delay that moment. See "Items" and "Stalls" in docs/internals/mechanisms.md.
 
 // timedCalls are the running calls that can still become slow. Their entries are used again, so a
 // call allocates nothing. A call that never ends gives up its entry when it becomes slow.
 type timedCalls struct {
 	entries []timedCall
-	// The indexes of the unused entries.
-	free []int
-	// The serial number of the newest call. Each call gets the next one.
+
+	free   []int
 	serial uint64
 	// When the timekeeper looks at them next, or 0.
 	checkAt base.Instant
@@ -39,8 +23,7 @@ type timedCalls struct {
 
 type timedCall struct {
 	serial uint64 // 0 in a free entry.
-	// When the call becomes slow, minus the sum of all stalls before its admission. Adding the
-	// current sum gives the real time, so each later stall delays it.
+	// Without the stalls before its admission. Adding the current sum gives the real time.
 	slowAt base.Instant
 	grant  *grant
 }
@@ -64,8 +47,7 @@ func (t *timedCalls) start(granted *grant, slowAt base.Instant) timerID {
 	return id
 }
 
-// stop frees the entry, and returns its slowAt. running is false if the call was already counted as
-// slow.
+// stop frees the entry. running is false if the call was already counted as slow.
 func (t *timedCalls) stop(id timerID) (slowAt base.Instant, running bool) {
 	call := &t.entries[id.index]
 	if call.serial != id.serial {
@@ -90,8 +72,7 @@ func (g *Gate) StopTiming(t *Ticket) {
 	}
 }
 
-// CountSlowCalls counts the running calls that have become slow, and sets the timer for the next
-// one.
+// CountSlowCalls counts the running calls that have become slow, and sets the timer for the next.
 func (g *Gate) CountSlowCalls() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -107,8 +88,8 @@ func (g *Gate) CountSlowCalls() {
 		}
 	}
 	if g.timed.checkAt = 0; next != base.Never {
-		// Wait for at least 1 ms, or each of thousands of hanging calls would cause its own pass
-		// over all entries.
+		// Without this wait, each of thousands of hanging calls would cause a pass over all
+		// entries.
 		g.checkSlowCallsAt(max(next, now.Add(time.Millisecond)))
 	}
 	g.refresh(now)

@@ -11,17 +11,8 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// A gate admits the calls of one circuit, and counts their outcomes for reports to the cluster.
-// After a failure, it counts further calls on a fast path, a streak. That must change no result.
-//
-// So this test ends the same 3,000 random calls with and without streaks, and compares three
-// things: the reports, the gate's requests to send a report at once, and the holds. In a hold, new
-// calls wait until the cluster has answered a report of failures in a row.
-//
-// Terms:
-//   - grant: the record of an admission. It says in which state of the circuit a call was admitted,
-//     and whether the call is a probe.
-//   - ticket: what the client remembers about one call, from its admission to its end.
+// A streak must change no result. So this test ends the same 3,000 random calls with and without
+// streaks, and compares the reports, the requests for early reports, and the holds.
 
 // history ends the random calls, and returns those three things as texts. report is what the node
 // has said about which outcomes to report at once. The gate is set up to admit all calls, and to

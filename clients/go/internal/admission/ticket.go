@@ -8,36 +8,9 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// This file has what the Gate remembers about an admitted call until its end.
-//
-// Gate.Admit fills a *ticket*, and Gate.End reads it. The circuit can change in between. For
-// example, a call is admitted in generation 7, hangs through a whole outage, and fails in
-// generation 10. Its ticket still says 7, so the failure cannot open the circuit again. The
-// generation is in a part of the ticket that is called the *grant*. All calls of a generation share
-// one grant, except that each probe has its own.
-//
-// A timeout is not the dependency's fault if this process has used up the time. *Lost time* is the
-// call's wait for admission, plus the *stalls* in which the process did not run. A timeout is
-// ignored if the wait exceeds a tenth of the call's whole time, or the lost time exceeds half of
-// it. For example, a call times out after 2 s, of which half is 1 s. So it counts as a failure
-// after a stall of 300 ms, and is ignored after a stall of 1.2 s.
-//
-// Terms:
-//   - generation: a number that the cluster raises when a circuit changes its state, and when an
-//     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in which
-//     it was admitted.
-//   - totals: the circuit's statistics. An outcome that is reported with generation 0 counts only
-//     there, and cannot change the circuit's state.
-//   - probe: a real call that tests whether the dependency is back, while the circuit is half-open.
-//   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
-//   - slot: an adaptive circuit can limit how many calls run at a time. Each running call takes one
-//     of these places, a slot.
-//   - inner call: a call that begins inside another call of the same circuit, its outer call.
-//   - gate: the object that has all that this process knows about one circuit. It admits or rejects
-//     the calls of that circuit.
-//   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
-//     and when to report them.
-//   - slow call: a call that runs for longer than the policy's slow_call_duration.
+// This file has what a Gate remembers about an admitted call until its end. The circuit can change
+// in between, so the ticket has a grant with the generation that has admitted the call. See
+// "Decide" and "Stalls" in docs/internals/mechanisms.md.
 
 const (
 	// Less lost time than this excuses no timeout.
@@ -49,18 +22,14 @@ const (
 // A Ticket stands for one admitted call.
 type Ticket struct {
 	*grant
-	// The timer that counts the call as slow when it has run too long, if the policy has such a
-	// time.
 	timer timerID
-	// The counter in which an adaptive circuit counts the call as running, or nil. It is sharedSlot
-	// for an inner call that uses the slot of its outer call.
+	// Where the call counts as running: nil, a cohort, or sharedSlot.
 	cohort *cohort
 	// This call, as its inner calls see it. It is nil unless they may use its slot or its permit.
 	outer *outerCall
 	// The outer call whose slot this call uses, or nil.
 	slotOwner *outerCall
-	// When the call asked for admission, and when it was admitted or rejected. It has waited in
-	// between.
+	// When the call asked for admission, and when it was admitted or rejected.
 	askedAt, AdmittedAt base.Instant
 	// The sum of the stalls of the process at AdmittedAt.
 	stalled time.Duration
@@ -79,8 +48,7 @@ func (t *Ticket) Context(parent context.Context) context.Context {
 // IsProbe reports whether the call is a probe that has not ended.
 func (t *Ticket) IsProbe() bool { return t.grant != nil && t.probing.Load() }
 
-// NeedsGoroutine reports whether the caller must call MarkGoroutine before the work. The gate then
-// recognizes inner calls even if they lack the call's context.
+// NeedsGoroutine reports whether the caller must call MarkGoroutine before the work.
 func (t *Ticket) NeedsGoroutine() bool { return t.outer != nil && t.outer.hasGoroutine }
 
 // MarkGoroutine makes the calls of this goroutine inner calls of t, until unmark.
@@ -96,8 +64,7 @@ func (t *Ticket) hasLostTime(now base.Instant, stalled time.Duration) bool {
 	return exceeds(waited, waitPart) || exceeds(waited+stalled-t.stalled, stallPart)
 }
 
-// start completes the ticket of an admitted call, and times it if the policy counts slow calls. It
-// needs the lock.
+// start completes the ticket of an admitted call, and times it if the policy counts slow calls.
 func (g *Gate) start(ctx context.Context, t *Ticket, granted *grant, outer *outerCall, timeout time.Duration) {
 	t.grant = granted
 	if g.takeSlot(ctx, t, outer, timeout); t.outer != nil {
@@ -111,8 +78,7 @@ func (g *Gate) start(ctx context.Context, t *Ticket, granted *grant, outer *oute
 }
 
 // takeSlot counts an admitted call as running, unless it shares the slot of outer. An inner call
-// does not pass a shared slot on to its own inner calls. So the sharing ends when the call that
-// owns the slot ends.
+// does not pass a shared slot on, so the sharing ends with the slot's owner.
 func (g *Gate) takeSlot(ctx context.Context, t *Ticket, outer *outerCall, timeout time.Duration) {
 	if outer.sharesSlot() {
 		t.cohort, t.slotOwner = sharedSlot, outer

@@ -1,45 +1,8 @@
 /**
- * Admits or rejects one call, and lets it wait if the decision needs that.
+ * Admits or rejects one call, and lets it wait if the decision needs that. Times are in
+ * milliseconds. See "Decide" in docs/internals/mechanisms.md.
  *
- * The client decides from memory, by the last view that the cluster has sent. Some calls must wait
- * first: for the first view, for the end of a hold, or for a permit. After each wait, the checks
- * begin again.
- *
- * Such a wait takes at most a second by default. A call with a deadline waits for at most a tenth
- * of its time for a view or a hold, and a quarter for a permit. So a call that has 200 ms waits for
- * at most 20 ms for a view, and 50 ms for a permit. A sibling can wait longer for its probe.
- *
- * Terms:
- *
- * - The *gate* is the object that has all that one process knows about one circuit.
- * - A *view* is the cluster's message about one circuit. It tells the client whether to admit
- *   calls, and when to report their outcomes.
- * - A *ticket* is the record that a call gets when it is admitted. The client needs it to count the
- *   call's outcome.
- * - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
- *   cluster's permission for one probe.
- * - A *sibling* is a call that begins together with a probe of its circuit. Its rejection can make
- *   the program cancel the probe, so a sibling may have to wait for the probe instead.
- * - A *hold* begins when this client alone has had enough failures in a row to open the circuit.
- *   New calls then wait until the cluster has answered the report of these failures.
- * - The *offline breaker* is an ordinary circuit breaker in this process. It decides about calls
- *   while the cluster cannot. It also decides during a *suspension*, which is the cluster's order
- *   that this client alone rejects its calls, because only they fail.
- * - A *mode* is an operator's order that overrules the policy, such as `forced_open`. A node has a
- *   *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
- *   without a quorum, and can be out of date. The client obeys it only if it finds no node with a
- *   quorum.
- * - *Shedding* is how an adaptive circuit rejects calls without opening. It admits only a fraction
- *   of the calls, or sets a *limit* on how many run at a time.
- * - A *slot* is the place of one running call, while an adaptive circuit limits how many run at a
- *   time. An *inner* call begins inside another call of the same circuit, the *outer* call. It uses
- *   the slot of the outer call.
- *
- * A ticket begins with a *generation*, a number that the cluster raises with each change of the
- * circuit's state. Only calls of the current generation can change the state. So a call that gets
- * `new Ticket(0, ...)` counts only in the circuit's statistics.
- *
- * Times are in milliseconds. See "Decide" and "Waits" in docs/internals/protocol.md.
+ * `new Ticket(0, ...)` admits a call with generation 0, which counts only in the totals.
  */
 
 import { RejectedError, type RejectionCause, type State } from "../base/errors.js";
@@ -52,10 +15,7 @@ import { backOff, OFFLINE_RETRY } from "./readiness.js";
 import { Ticket } from "./ticket.js";
 import { RETRY_SOON } from "./view.js";
 
-/**
- * An `AbortSignal` does not tell when it will abort. So the client assumes that a call with a
- * signal has this much time.
- */
+/** A signal does not tell when it will abort, so a call with one is taken to have this time. */
 const SIGNAL_DEADLINE = 500;
 /** A call waits for a view or a hold for at most this fraction of its time. */
 const VIEW_PART = 0.1;
@@ -83,9 +43,7 @@ interface Caller {
   siblingDeadline: number;
   /** Until when the call was last told to wait for a probe. Minus infinity if it never was. */
   detainedUntil: number;
-  /**
-   * When the wait for a view, a hold or a permit began. After a wait for a probe, it begins anew.
-   */
+  /** When the wait for a view, a hold or a permit began. A wait for a probe renews it. */
   since: number;
   /** The time that the call has, as a duration. The waits from `since` on take a fraction of it. */
   deadline: number;
@@ -122,28 +80,21 @@ export function admit(
   return awaited(wait(gate, answer, caller, obeysSignal));
 }
 
-/**
- * Makes the checks in their order. They have the same numbers in all Brama clients. Returns the
- * decision, or the time until which the call must wait before it is checked again.
- */
+/** Makes the protocol's numbered checks. Returns the decision, or until when the call waits. */
 function decide(gate: Gate, now: number, caller: Caller): Decision | number {
   const { state } = gate;
   const { view } = state;
   const { outer } = caller;
 
-  // 1. A call that begins inside a probe of its circuit is admitted. Otherwise the probe would
-  // fail. The same holds inside a sibling that was admitted beside a running probe.
+  // 1. A call inside a probe, or inside an overdue sibling of one, is admitted.
   if (outer?.isOfProbe) return start(gate, new Ticket(0, "", now), outer);
 
   // 2. Without a current view, the call waits for one. If none comes, a heard mode applies.
   const waitUntil = endOfWait(gate, caller, VIEW_PART);
   const viewAt = awaitView(gate, now, caller, waitUntil);
   if (now < viewAt) return viewAt;
-  // An outer call lends its slot only until the circuit's state changes, or until too many of its
-  // inner calls have failed.
   const slotOwner = outer?.sharesSlot(view, state.cluster) ? outer : undefined;
-  // `forcing` is the view with the heard mode, while the client obeys one. `offlineBreaker` can put
-  // a heard mode into force, so it must run first. While such a mode lasts, there is no breaker.
+  // `offlineBreaker` can put a heard mode into force, so it must run first.
   const breaker = state.offlineBreaker(now);
   const forcing = state.heard.forcing(now);
   if (forcing?.admit === "none")
@@ -161,8 +112,7 @@ function decide(gate: Gate, now: number, caller: Caller): Decision | number {
 
   // 5. The circuit is open: the view admits no call.
   if (view.admit === "none") {
-    // The open period can be over before the half-open view arrives. `advice` then chooses the time
-    // to retry, which grows while callers keep returning.
+    // The open period can be over before the half-open view arrives.
     const retryAfter = now < view.retryAt ? view.retryAt - now : state.advice.next(now);
     return reject(gate, now, view.state, view.reason, retryAfter, view.modeUntil ? "forced" : undefined);
   }
@@ -170,22 +120,15 @@ function decide(gate: Gate, now: number, caller: Caller): Decision | number {
   // 6. The circuit is half-open: the client must ask the cluster for a permit.
   if (view.admit === "ask") return decideProbe(gate, now, caller, slotOwner);
 
-  // 7. Shedding and its limit can reject the call. An inner call passes, because it uses the slot
-  // of its outer call.
+  // 7. Shedding and its limit. An inner call shares the slot of its outer call.
   const { shedding } = view;
   if (shedding) {
-    // `isDown` means that the dependency is down, and the circuit admits only a trickle of calls.
-    // The program's observers are then told "open", or "half_open" if no call has come for some
-    // time. `endSilence` notes that a call has come.
     if (shedding.isDown) state.endSilence(now);
-    // `load` applies the fraction and the limit. `backlog` gives each rejected call its own time to
-    // retry, so that they return one after another.
     if (!slotOwner && !gate.recorder.load.admits(now, shedding.share))
       return reject(gate, now, view.state, shedding.reason, gate.backlog.add(shedding, now), "shedding");
   }
 
-  // 8. A ramp is a time after the circuit has closed, in which it admits a rising fraction of the
-  // calls. It rejects the others at random, and does not apply during shedding.
+  // 8. A ramp, which does not apply during shedding.
   if (!shedding && now < view.rampUntil && Math.random() >= view.admittedShare(now))
     return reject(gate, now, view.state, "the circuit has just closed", RETRY_SOON, "ramp");
 
@@ -206,8 +149,7 @@ async function wait(gate: Gate, until: number, caller: Caller, obeysSignal: bool
       if (signal?.aborted && obeysSignal) throw signal.reason;
       const now = clock.now();
       if (answer === caller.detainedUntil) {
-        // The call has waited for a probe. It can now need a permit itself, and gets new time to
-        // wait for one.
+        // After its wait for a probe, the call can need a permit itself.
         caller.since = now;
         caller.deadline = Math.min(deadline, (answer - now) / PERMIT_PART);
       }
@@ -228,23 +170,18 @@ function endOfWait(gate: Gate, { since, deadline }: Caller, part: number): numbe
 }
 
 /**
- * Returns until when the call waits for a view. A time that has passed means no wait. `limit` is
- * the latest end that the call's deadline allows. If the wait ends without a view, a heard mode
- * takes effect.
+ * Returns until when the call waits for a view, at most until about `limit`. If the wait ends
+ * without one, a heard mode takes effect.
  */
 function awaitView(gate: Gate, now: number, caller: Caller, limit: number): number {
   const { state, registration } = gate;
   const { view, heard, search } = state;
-  // `feed` fetches the views. `freshAt` is 0 if the known view is current, and else the end of the
-  // wait for a new one. `search` asks further nodes, and can bring a heard mode.
   const freshAt = state.feed?.need(now) ?? 0;
   if (!view.missing && !freshAt) return 0;
-  // An offline client, or one that obeys a heard mode, does not wait. The exception is that a node
-  // without a quorum has yet to say whether the circuit has a mode.
+  // An offline or forced circuit waits only for a node that has yet to tell its mode.
   if (state.isOffline(now)) {
     if (!view.missing || !search?.expectsMode()) return 0;
   } else if (heard.forcing(now) && !search?.expectsMode()) return 0;
-  // A circuit is missing while the cluster does not have it. The call asks to create it there.
   if (view.missing) registration.onCall(now);
   // A new client needs time before its first request, for example to load code. That time is added
   // to the wait, but can at most double it.
@@ -264,10 +201,8 @@ function decideProbe(
 ): Decision | number {
   const { permits } = gate;
   const { view, probes, advice } = gate.state;
-  // If an earlier probe has made an inner call that the client could not recognize, all calls are
-  // admitted while a probe runs.
   if (probes.coversCall(now)) return start(gate, new Ticket(0, "", now), slotOwner);
-  // A grant is the cluster's yes to an earlier request. It lacks a permit if the call is no probe.
+  // A grant lacks a permit if the call is no probe.
   const grant = permits.take();
   if (grant) {
     const { generation, cluster, permit } = grant;
@@ -278,11 +213,9 @@ function decideProbe(
   // No permit can come in time: the client may not ask again before `askAt`, or the wait is over.
   if (now < permits.askAt || now >= waitUntil) {
     const canWait = now < caller.siblingDeadline && !gate.context.unreachable;
-    // `detains` says that this call is a sibling, in a program that has cancelled probes before.
     if (canWait && probes.detains(caller.askedAt)) return decideSibling(gate, probes, now, caller);
     const error = reject(gate, now, view.state, view.reason, advice.next(now, permits.askAt - now));
-    // If a probe is cancelled soon after this rejection, later siblings wait. A call that has
-    // waited is no such evidence, because its deadline can cancel the probe by itself.
+    // A call that has waited is not blamed, because its deadline can cancel the probe by itself.
     if (!hasWaited(caller)) probes.onRejected(error, caller.askedAt, now);
     return error;
   }
@@ -290,10 +223,7 @@ function decideProbe(
   return waitUntil;
 }
 
-/**
- * Decides about a call while the cluster does not. The setting `onUnreachable` can allow or reject
- * all calls. By default, the offline breaker decides.
- */
+/** Decides while the cluster does not: by the setting `onUnreachable`, or the offline breaker. */
 function decideOffline(
   gate: Gate,
   breaker: OfflineBreaker,
@@ -302,9 +232,7 @@ function decideOffline(
   slotOwner: Ticket | undefined,
 ): Decision | number {
   const { view, cluster, suspended, unansweredAt } = gate.state;
-  // From `unansweredAt` on, the breaker decides because requests for permits get no answer. While
-  // the client still reaches the cluster, it keeps asking, because an answer hands the decision
-  // back. The call does not wait for the answer.
+  // Only an answer about a permit hands the decision back, so keep asking in the background.
   if (now >= Math.max(unansweredAt, gate.permits.askAt) && !gate.state.isOffline(now)) gate.permits.ask();
   const choice = gate.state.offlineChoice();
   if (choice === "reject") {
@@ -337,11 +265,7 @@ function decideOffline(
   return (breaker.probe = startProbe(gate, new Ticket(0, "", now), slotOwner, breaker.probes, caller));
 }
 
-/**
- * Decides about a sibling, whose rejection would cancel a probe. It waits until it is *overdue*:
- * for 30 s, or for a quarter of its timeout. Then it is admitted without a permit, or keeps waiting
- * if eight other siblings of that probe have been.
- */
+/** A sibling waits until it is overdue. Then it passes if there is room, or keeps waiting. */
 function decideSibling(gate: Gate, probes: Probes, now: number, caller: Caller): Ticket | number {
   const { askedAt, timeout } = caller;
   const waitLimit = timeout < Infinity ? timeout + SIBLING_GRACE : SIBLING_WAIT_LIMIT;
@@ -373,8 +297,6 @@ function startProbe(
 function start(gate: Gate, ticket: Ticket, slotOwner: Ticket | undefined): Ticket {
   ticket.slotOwner = slotOwner;
   gate.recorder.begin(ticket);
-  // A probe, an admitted sibling and a call with its own slot let their inner calls pass. `nesting`
-  // finds inner calls only while such a call runs.
   if (ticket.canShare) gate.nesting.begin();
   return ticket;
 }
@@ -389,11 +311,8 @@ function reject(
   cause?: RejectionCause,
 ): RejectedError {
   gate.recorder.countRejection();
-  // If the circuit admits only a few calls, consumers of queues now pause for 0.5 to 5 s.
   backOff(gate, now, delay);
   if (cause !== "forced" && cause !== "ramp" && cause !== "shedding") {
-    // `own` simulates a breaker that sees only this client's calls, and says how soon the offline
-    // breaker probes again. It counts this call as one that would have failed.
     gate.state.own.add(1, false, gate.state.view.offline, now);
   }
   const retryAfter = delay < Infinity ? Math.max(Math.ceil(delay), 0) : undefined;
@@ -407,7 +326,6 @@ function reject(
   return error;
 }
 
-/** Whether the caller has waited for a probe. */
 function hasWaited({ detainedUntil }: Caller): boolean {
   return detainedUntil > -Infinity;
 }

@@ -1,17 +1,6 @@
 /**
- * Groups the failures of one report item by their facts.
- *
- * The *facts* of a failure are what the client has read from its error, such as the HTTP status,
- * the provider's code or a database's SQLSTATE. The cluster uses the facts to tell a wrong request,
- * such as a declined card, from an outage. The *class* of a failure is the name by which the
- * policy's rules know it, such as `timeout` or `CardError`.
- *
- * The client sends outcomes to the cluster in reports. An *item* is the part of a report that sums
- * up calls of one circuit, and can stand for thousands of failures. So failures with the same class
- * and the same facts share one *entry* of the item. For example, three declined cards give one
- * entry with the class `CardError`, the status 402 and the count 3. An item has at most 16 entries.
- *
- * See "Facts" in docs/internals/protocol.md.
+ * Groups the failures of one item by their class and their facts. See "Items" in
+ * docs/internals/mechanisms.md.
  */
 
 import type * as wire from "../base/wire.js";
@@ -44,11 +33,7 @@ export class FactCounts {
     this.put(key, entry);
   }
 
-  /**
-   * Adds the entries of another item. An item counts the failures of at most 16 classes, and an
-   * entry may name only such a class. `hasClass` says whether the other item has counted a class.
-   * If it has not, the entry is added with an empty class.
-   */
+  /** Adds the entries of another item. A class that it had no room to count becomes empty. */
   addAll(other: FactCounts, hasClass: (name: string) => boolean): void {
     for (const [key, entry] of other.entries) {
       if (hasClass(entry.class)) this.put(key, { ...entry });
@@ -57,10 +42,7 @@ export class FactCounts {
     }
   }
 
-  /**
-   * Returns the entries for a report. `classes` has the item's counts of failures by class. An
-   * entry may name only one of those classes, and otherwise gets an empty class.
-   */
+  /** The entries for a report. An entry may name only a class that the item has counted. */
   encode(classes: wire.Counts = {}): wire.FailureFacts[] {
     return Array.from(this.entries.values(), (entry) =>
       Object.hasOwn(classes, entry.class) ? entry : { ...entry, class: "" },

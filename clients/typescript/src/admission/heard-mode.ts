@@ -1,31 +1,12 @@
 /**
- * Remembers the operator's order that a client obeys when it finds no working cluster.
- *
- * A *mode* is an operator's order for a circuit, such as `forced_open`. The client learns of it
- * from a *view*, a node's message that says whether to admit the circuit's calls.
- *
- * A node has a *quorum* while it is in touch with a majority of the nodes. A node without a quorum
- * can be far behind, so the client does not use its views. The one exception is the mode in such a
- * view, which is called a *heard* mode. An operator's order changes rarely, so obeying an old one
- * is better than knowing none.
- *
- * For example, an operator forces a circuit open, and then two of three nodes fail. A process that
- * starts now hears the mode from the third node, and rejects its calls.
- *
- * Each view has a *revision*, its position in the cluster's log of events. The view with the
- * highest revision says which mode applies. If that view has no mode, an earlier mode was lifted.
- * The client obeys a heard mode only if it finds no node with a quorum.
- *
- * See "Modes without a quorum" in docs/internals/protocol.md.
+ * Remembers the mode that a client obeys when it finds no node with a quorum. See "Heard modes" in
+ * docs/internals/mechanisms.md.
  */
 
 import type { View } from "./view.js";
 
 export class HeardMode {
-  /**
-   * The newest view from a node without a quorum, with the id of that node's cluster. It is set
-   * only if it is newer than the last view from a node with a quorum.
-   */
+  /** The newest view without a quorum, if it is newer than the last one with a quorum. */
   private newest: { readonly view: View; readonly cluster: string } | undefined;
   private isObeyed = false;
 
@@ -45,11 +26,9 @@ export class HeardMode {
   }
 
   /**
-   * Remembers a view from a node without a quorum, if it is the newest known view. `own` is the
-   * circuit's last view from a node with a quorum.
-   *
-   * A view with the same revision is not taken. A view states the time that is left of a mode, and
-   * that time can stand still on such a node. Each repetition would then prolong the mode.
+   * Remembers a view without a quorum if it is newer than all known ones, including `own`. An equal
+   * revision is not taken: the time left of a mode can stand still on such a node, so each
+   * repetition would prolong the mode.
    */
   hear(view: View, cluster: string, own: View): void {
     const known = this.newest ?? { view: own, cluster };

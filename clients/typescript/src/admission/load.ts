@@ -1,31 +1,6 @@
 /**
- * Counts and limits the running calls of an adaptive circuit.
- *
- * The cluster protects an overloaded dependency with a *limit* on the calls that each client runs
- * at a time. Each running call takes one place under that limit, a *slot*. To find the right limit,
- * the cluster needs each client's *load*: the number of its running calls, the duration of its last
- * success, and the timeout of its calls.
- *
- * A limit has three fields, and a call must pass the check of each:
- *
- * - `share` is the fraction of the calls that pass. With 0.25, a random quarter of them passes.
- * - `running` is the number of slots, and a call needs a free one. A fraction is rounded at random:
- *   2.4 gives three slots with a probability of 40 %, and otherwise two. The client rounds anew
- *   only when a call ends, so a rejected caller gains nothing by trying again at once. There is
- *   always at least one slot.
- * - `rate` is the most calls a second, or 0 for any number. A token bucket enforces it: the bucket
- *   gains `rate` tokens a second, and each call takes one.
- *
- * A call that never ends must not keep its slot for ever. So the client divides time into
- * intervals, whose length is the limit's field `max_call_ms`. The running calls that began in one
- * interval are a *cohort*. Only the current cohort (*young*) and the previous one (*old*) take
- * slots. With intervals of 2 s, a call that hangs keeps its slot for the rest of its own interval
- * and for the next one, so for 2 to 4 s.
- *
- * An *inner* call is one that begins inside another call of the same circuit. It uses the slot of
- * that outer call, and does not count as running.
- *
- * Times are in milliseconds. See "Limit" in docs/internals/protocol.md.
+ * Counts and limits the running calls of an adaptive circuit. Times are in milliseconds. See
+ * "Limit" in docs/internals/mechanisms.md.
  */
 
 import { soon } from "../base/time.js";
@@ -33,7 +8,7 @@ import type * as wire from "../base/wire.js";
 import type { Failure } from "../outcome/failure.js";
 import { SHARED_SLOT, type Ticket } from "./ticket.js";
 
-/** The length of an interval while no limit states one. */
+/** The period of a cohort while no limit states one. */
 const DEFAULT_COHORT_TIME = 600_000;
 /** The largest number that a field of the load can have in a report. */
 const LARGEST = 2 ** 32 - 1;
@@ -45,7 +20,7 @@ export class Load {
   /** The current cohort and the previous one. */
   private young = { running: 0 };
   private old = { running: 0 };
-  /** The length of an interval, and the start of the current one. */
+  /** The length of a cohort's period, and the start of the current one. */
   private cohortTime = DEFAULT_COHORT_TIME;
   private cohortBegan = 0;
   /** A random number from 0 to 1. It is added to `running` before that is rounded down to slots. */
@@ -63,23 +38,16 @@ export class Load {
    */
   private timedOut = 0;
 
-  /** Takes over the limit that the cluster has sent, or its absence. */
   follow(limit: wire.Limit | undefined, now: number): void {
     this.advance(now);
     this.limit = limit;
     const longest = limit?.max_call_ms ?? 0;
     this.cohortTime = longest > 0 ? longest : DEFAULT_COHORT_TIME;
-    // If the new limit has shorter intervals, the young cohort could count as two intervals old.
-    // Its calls would then lose their slots, although some have just begun.
+    // With a shorter period, calls that have just begun would otherwise lose their slots.
     this.cohortBegan = Math.max(this.cohortBegan, now - this.cohortTime);
   }
 
-  /**
-   * Whether a call passes the three checks. If so, it has taken a token of the bucket.
-   *
-   * The cluster can also admit a fraction of the calls without setting a limit. The parameter
-   * `share` is that fraction, and is then the only check.
-   */
+  /** Whether a call passes, and has taken a token. Without a limit, `share` is the only check. */
   admits(now: number, share: number): boolean {
     const passes = (this.drawn ?? this.draw(share)) && this.hasRoom(now);
     this.drawn = undefined;
@@ -88,11 +56,9 @@ export class Load {
   }
 
   /**
-   * Whether a call would pass now. This is for programs that ask before they call.
-   *
-   * The check of `share` is random. If the question and the call each made it, a call would have to
-   * be lucky twice. So the result is kept in `drawn`. A yes is kept until the next call uses it. A
-   * no is kept until the program awaits something, so asking again at once gains nothing.
+   * Whether a call would pass now. The random check is kept in `drawn`, or a program that asks
+   * first would have to be lucky twice. A yes lasts until the next call, and a no until the program
+   * awaits something.
    */
   wouldAdmit(now: number, share: number): boolean {
     if (this.drawn === undefined) {
@@ -102,10 +68,6 @@ export class Load {
     return this.drawn && this.hasRoom(now);
   }
 
-  /**
-   * Counts an admitted call as running. `ticket` is the record of that call. An inner call has a
-   * `slotOwner`, and gets the marker `SHARED_SLOT` in place of a cohort.
-   */
   begin(ticket: Ticket): void {
     ticket.cohort = ticket.slotOwner ? SHARED_SLOT : this.young;
     if (!ticket.slotOwner) this.young.running++;
@@ -126,10 +88,7 @@ export class Load {
     } else if (outcome !== "ignored" && outcome.isTimeout) this.timedOut = took;
   }
 
-  /**
-   * Returns the load, for a report to the cluster. The parameter `share` is unrelated to the
-   * limit's field. It is the fraction of its successes that the client reports at once.
-   */
+  /** The load for a report. `share` is that of sampling, and not that of the limit. */
   state(share: number, now: number): wire.Load {
     return {
       running: this.advance(now),

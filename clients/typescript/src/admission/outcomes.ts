@@ -1,51 +1,7 @@
 /**
- * The outcomes of one circuit that wait for their report to the cluster.
- *
- * A client does not report each call. It sums calls up in *items*, the entries of a report. For
- * example, the calls F F S F F F S F (F is a failure, S a success) give 6 failures and 2 successes.
- * The item also says that it begins with 2 failures (*leading*), that it ends with 1 (*trailing*),
- * and that at most 3 came in a row (*longest*). With these numbers, the cluster can count
- * consecutive failures across items.
- *
- * A new item begins for another generation, for a probe, and for a failure that counts for another
- * rule than the failure before it. At most 128 items wait. Outcomes that are too old to change the
- * state, or that find no room, go to the item `old`. That item has generation 0.
- *
- * Some policies need more than the sums:
- *
- * - A policy that looks at the last N calls needs their *order*. That is a list with one number for
- *   each *run*, a sequence of equal outcomes. The number is 4 times the run's length, plus 1 for
- *   failures or 2 for slow calls. So three successes and then two failures are `[4 * 3, 4 * 2 +
- *   1]`, which is `[12, 9]`.
- * - A slow call counts twice. The item's `summary` counts it as slow when it becomes slow. The
- *   item's `results` count it as a success or a failure when it ends.
- * - A failure rate would be too high if it used every report, because failures are reported earlier
- *   than successes. So the cluster computes rates only from an item's field `sample`. A regular
- *   report fills that field with all calls since the last regular report, which are the *period*.
- *   An early report leaves it empty. Despite its name, that field has nothing to do with the
- *   sampled calls that are defined below.
- *
- * Terms:
- *
- * - A *generation* is a number that the cluster raises with each change of the circuit's state. A
- *   call keeps the generation in which it was admitted. Only calls of the current generation can
- *   change the state.
- * - The *totals* are the circuit's statistics. An outcome that is reported with generation 0 counts
- *   only there, and changes no state.
- * - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
- *   cluster's permission for one probe.
- * - A *regular* report sends the waiting outcomes to the cluster, about once a second. An *early*
- *   report goes at once, because an outcome can change a decision.
- * - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for a
- *   class, which ignores its failures or counts them separately. All other failures count for the
- *   policy's *general rule*.
- * - A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`,
- *   even if it never ends.
- * - A call is *sampled* if the client has chosen it at random for a report at once. A large fleet
- *   cannot report every call at once, so the cluster counts its consecutive failures only among the
- *   sampled calls.
- *
- * See "Items" in docs/internals/protocol.md.
+ * The outcomes of one circuit that wait for their report. The calls since the last regular report
+ * are the period, which fills the field `sample`. See "Items" and "Sampling" in
+ * docs/internals/mechanisms.md.
  */
 
 import type * as wire from "../base/wire.js";
@@ -62,10 +18,7 @@ const MAX_CLASSES = 16;
 const MAX_RUNS = 256;
 /** The most bytes of facts in all items of a circuit, so that they still fit into one request. */
 const MAX_FACTS = 200_000;
-/**
- * At this many calls, `old` is set aside and begins anew. A node accepts counts up to twice as
- * high.
- */
+/** At this many calls, `old` begins anew. A node accepts counts up to twice as high. */
 const FULL = 500_000_000;
 
 /** Sums up a sequence of calls: their counts, their failures by class, and their order. */
@@ -144,7 +97,7 @@ export class Tally {
     if (known > 0 || this.classes.size < MAX_CLASSES) this.classes.set(name, known + count);
   }
 
-  /** Adds calls to the order. `code` is 0 for successes, 1 for failures and 2 for slow calls. */
+  /** An entry is 4 times the length of a run, plus `code`: 0 for successes, 1 failures, 2 slow. */
   private extendOrder(code: number, count: number): void {
     const { order } = this;
     const last = order.length > 0 ? order[order.length - 1] : undefined;
@@ -153,13 +106,11 @@ export class Tally {
   }
 }
 
-/** One entry of a report. */
 export class Item {
   /** All outcomes. A slow call counts here only as slow, and not by how it ends. */
   readonly summary = new Tally();
   /** All calls that have ended, slow or not. */
   readonly results = new Tally();
-  /** The calls that were sampled for a report at once. */
   readonly sampled = new Tally();
   /** Whether the item has a slow call, or the end of one. Only then is `results` reported. */
   hasSlow = false;
@@ -167,15 +118,8 @@ export class Item {
   complete: boolean;
   /** The last failure, whose reason the item reports. */
   failure: Failure | undefined;
-  /**
-   * What the client has read from the errors, such as a status or a code. The cluster uses these
-   * *facts* to tell a wrong request, such as a 404, from an outage.
-   */
   facts: FactCounts | undefined;
-  /**
-   * The rule that counts this item's failures. It is a class, a range such as `5xx`, or "" for the
-   * general rule.
-   */
+  /** The rule that counts this item's failures: a class, a range such as `5xx`, or "". */
   rule: string | undefined;
 
   constructor(
@@ -205,30 +149,20 @@ export class Item {
     if (failure) this.failure = failure;
   }
 
-  /**
-   * Saves memory if the last failure has a large error text. A report needs only a short reason
-   * from that text. So this makes the reason now, and the text can be freed.
-   */
+  /** Saves the memory of a large error text. */
   shorten(): void {
     if (this.failure?.isLarge) this.failure.prepare();
   }
 
-  /**
-   * Returns the item as a report has it. `report` says which fields the cluster wants. `period` has
-   * the calls for the field `sample`.
-   */
+  /** The item as a report has it. `period` has the calls for the field `sample`. */
   encode(name: wire.Name, report: Reporting, period: Item | undefined): wire.Item {
     const item: wire.Item = { name, ...this.summary.encode(period?.summary, report.order) };
     if (this.hasSlow || period?.hasSlow) item.results = this.results.encode(period?.results, report.order);
-    // `consecutive` has the calls among which the cluster counts consecutive failures. It is needed
-    // if the cluster asks for sampling (`report.share`), or if some call was not sampled.
     if (this.generation !== 0 && (report.share !== undefined || this.sampled.calls !== this.results.calls)) {
       item.consecutive = this.sampled.counts();
     }
     if (this.generation !== undefined) item.generation = this.generation;
     if (this.permit) item.permit_id = this.permit;
-    // Facts may name only a class that the item has counted, so they are encoded with those
-    // classes.
     if (this.facts) item.facts = this.facts.encode((item.results ?? item).classes);
     if (this.failure) {
       item.reason = this.failure.reason;
@@ -286,8 +220,6 @@ export class Outcomes {
     const last = items.length > 0 ? items[items.length - 1] : undefined;
     if (last && !permit && !last.complete && last.generation === generation) {
       const hasRule = rule === undefined || (last.rule ?? rule) === rule;
-      // An item has room for only a few different facts. A failure with further ones needs a new
-      // item.
       const hasRoom = !failure || !last.facts || last.facts.fits(failure);
       // When half of the items are used, failures of different rules share an item.
       if ((hasRule && hasRoom) || items.length >= MAX_ITEMS / 2) return last;
@@ -304,9 +236,8 @@ export class Outcomes {
   }
 
   /**
-   * Moves the outcomes of the items that began before this time to `old`. They keep their classes
-   * and facts, so that the totals can tell wrong requests from failures. The items of probes stay,
-   * because only the cluster knows whether their permits still count.
+   * Moves the items that began before this time to `old`. They keep their classes and facts, which
+   * give their meanings. Those of probes stay: only the cluster knows if a permit still counts.
    */
   expire(before: number): void {
     if (this.period.began < before) this.period = new Item(0);
@@ -325,11 +256,7 @@ export class Outcomes {
     this.items = this.items.filter((item) => !isOld(item));
   }
 
-  /**
-   * Removes the items for a report. `generation` is the current one, and `regular` says whether the
-   * report is a regular one. If the policy has a rate, a regular report puts the period into the
-   * last item of that generation.
-   */
+  /** Removes the items. In a regular report, the last of this `generation` carries the period. */
   take(name: wire.Name, report: Reporting, generation: number | undefined, regular: boolean): Taken[] {
     const { items, period } = this;
     this.items = [];
@@ -348,8 +275,7 @@ export class Outcomes {
       }
     }
     return items.map((item) => {
-      // If the policy has a rate, each item that can change the state gets the field `sample`. All
-      // but one get it empty, so that no call counts twice for the rate.
+      // The other items get an empty `sample`, so that no call counts twice for the rate.
       const empty = report.rates && item.generation ? new Item(0) : undefined;
       return { began: item.began, item: item.encode(name, report, item === withSample ? period : empty) };
     });

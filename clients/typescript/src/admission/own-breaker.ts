@@ -1,32 +1,6 @@
 /**
- * Says when a circuit breaker of this process alone would probe.
- *
- * The *offline breaker* is a circuit breaker in this process, which decides about calls while the
- * cluster cannot. It often begins open because the cluster had opened the circuit, perhaps for the
- * failures of other clients. Later it admits a *probe*, a call that tests the dependency. If that
- * probe fails, a whole further open period can be far too long. A breaker that knew only this
- * client's calls might still be closed, or about to probe.
- *
- * So the client simulates such a breaker, the *own breaker*. The own breaker admits and rejects
- * nothing. It follows the calls since the last success, and assumes that the rejected calls would
- * have failed too. After a failed probe, it gives the time of the offline breaker's next probe:
- *
- * - If too few calls of this client have really failed to open a breaker, the next probe is in 5 s.
- * - Otherwise the next probe is when the own breaker's open period ends, but in 5 s at the
- *   earliest.
- *
- * In both cases, the pause is at most one open period.
- *
- * For example, five failures open a breaker for 60 s, and a probe of the offline breaker fails at
- * 20 s. An ordinary breaker would probe again at 20 + 60 = 80 s. If this client had five failures
- * at 0 s, the own breaker is open until 60 s, so the next probe is at 60 s. If the probe was this
- * client's first failure, the next probe is at 20 + 5 = 25 s.
- *
- * The parameter `rules` says what opens a breaker, and for how long. `rules.failures` is the number
- * of failures in a row, and is infinite if only a failure rate opens the breaker. A rate needs
- * `rules.minCalls` calls within the time `rules.window`. `rules.open` is the open period.
- *
- * Times are in milliseconds. See "After a failed probe" in docs/internals/protocol.md.
+ * Says when a circuit breaker of this process alone would probe. Times are in milliseconds. See
+ * "Own breaker" in docs/internals/mechanisms.md.
  */
 
 import type { OfflineRules } from "./view.js";
@@ -45,7 +19,6 @@ export class OwnBreaker {
   /** When the window of a failure rate ends. */
   private windowUntil = -Infinity;
 
-  /** Resets the own breaker, as after a success. */
   close(): void {
     this.attempts = this.failures = 0;
     this.probeAt = this.windowUntil = -Infinity;
@@ -56,8 +29,7 @@ export class OwnBreaker {
     if (failed) this.failures += calls;
     if (now < this.probeAt) return;
     const limit = limitOf(rules);
-    // If only a failure rate opens the breaker, enough calls must fall into one window of time. So
-    // the count begins again when a window ends with too few calls.
+    // Rare calls never reach the minimum of a failure rate, so each window counts anew.
     if (rules.failures === Infinity && this.attempts < limit && now >= this.windowUntil) {
       this.attempts = 0;
       this.windowUntil = now + rules.window;
@@ -66,10 +38,7 @@ export class OwnBreaker {
     if (this.attempts >= limit) this.probeAt = now + rules.open;
   }
 
-  /**
-   * Counts enough failures to open the own breaker. The client does this when its calls must stop
-   * because of its own failures.
-   */
+  /** Counts enough failures to open the own breaker, as at a hold or a suspension. */
   open(rules: OfflineRules, now: number): void {
     this.add(limitOf(rules), true, rules, now);
   }

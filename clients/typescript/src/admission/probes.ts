@@ -1,39 +1,6 @@
 /**
- * Tracks the probes of this process in one half-open period, and the calls beside them.
- *
- * A half-open circuit admits one call to test the dependency, the *probe*. Suppose that a program
- * starts three calls of the circuit together, and cancels all when one fails. The first becomes the
- * probe, the other two are rejected, and so the program cancels the probe. That repeats with each
- * probe, and the circuit never closes.
- *
- * A call that begins before a probe is 100 ms old is a *sibling* of that probe. The cure is that
- * siblings wait for the probe's end instead of being rejected. But most programs do not cancel a
- * probe, and want their rejections at once. So siblings wait only after the client has seen
- * evidence of the problem. There are two kinds:
- *
- * - Strong evidence: a probe is cancelled within 250 ms after the rejection of a sibling. The
- *   client *blames* that rejection, and the siblings of later probes wait. A rejection is not
- *   blamed if the program's fallback has answered it, because the caller has then seen no error.
- * - Weak evidence: a sibling is rejected and the probe is cancelled, but no rejection is blamed.
- *   That can be chance, because a busy process always rejects some sibling. It counts as one *late
- *   round*, also if several probes ran at the same time. After three late rounds, the siblings of
- *   the next probe wait as a *trial*. If that probe succeeds, the siblings of later probes wait
- *   too.
- *
- * A sibling that has waited for 30 s, or for a quarter of its time, is *overdue*. Rejecting it
- * would still cancel the probe. So up to eight overdue siblings of each probe are admitted, and
- * further ones keep waiting.
- *
- * A probe can also make an *inner* call, which is a call of its own circuit. The client admits
- * inner calls, but cannot always recognize them. It then rejects the inner call, and the probe
- * fails with that rejection. Once that has happened, the client admits all calls while a probe
- * runs.
- *
- * Each admitted call has a record, its *ticket*. If the cluster has allowed a probe, the ticket has
- * the id of that permission, the *permit*. While the cluster cannot decide, the *offline breaker*
- * in this process admits probes, which have no permit.
- *
- * Times are in milliseconds. See "Probes" in docs/internals/protocol.md.
+ * Tracks the probes of this process in one half-open period, and the calls beside them. Times are
+ * in milliseconds. See "Probes" and "Siblings" in docs/internals/mechanisms.md.
  */
 
 import type { Clock } from "../base/clock.js";
@@ -49,10 +16,7 @@ const BLAME_TIME = 250;
 const LATE_ROUNDS = 3;
 /** So many overdue siblings of a probe pass without a permit. */
 const MAX_OVERDUE = 8;
-/**
- * When a sibling has waited for this long, it is overdue. When a probe has run for this long, the
- * offline breaker admits another one.
- */
+/** After this time, siblings are overdue, and the offline breaker admits another probe. */
 export const PROBE_WAIT_LIMIT = 30_000;
 
 /** The ticket of a probe. */
@@ -60,7 +24,6 @@ interface Ticket {
   readonly began: number;
   readonly permit: string;
   readonly running: boolean;
-  /** Whether the probe has run for so long that it was reported as a slow call. */
   readonly wasSlow: boolean;
 }
 
@@ -73,10 +36,7 @@ interface SiblingRejection {
 /** The errors with which siblings were rejected. */
 const siblingRejections = new WeakMap<RejectedError, SiblingRejection>();
 
-/**
- * Notes that a fallback answers the rejection `error`, and passes its `answer` on. The rejection is
- * then not blamed for a cancelled probe, unless the fallback fails.
- */
+/** Passes a fallback's `answer` on. Unless that fails, the rejection `error` gets no blame. */
 export function noteFallback<Result>(error: RejectedError, answer: Promise<Result>): Promise<Result> {
   const rejection = siblingRejections.get(error);
   if (!rejection) return answer;
@@ -88,11 +48,9 @@ export function noteFallback<Result>(error: RejectedError, answer: Promise<Resul
 }
 
 class Probe {
-  /** The rejections of this probe's siblings. */
   readonly rejections: SiblingRejection[] = [];
   /** The overdue siblings that were admitted. */
   passedSiblings = 0;
-  /** The probe's siblings wait because of the late rounds before it. */
   isTrial = false;
   /** When the caller's signal aborted. The probe's function can end much later. */
   abortedAt = Infinity;
@@ -104,18 +62,12 @@ class Probe {
   /** Whether the probe's outcome is in the report that waits for its answer. */
   sent = false;
 
-  /**
-   * `hasWaited` says that this call has waited for another probe before it became one. It is then
-   * near its deadline, which can cancel it. So no rejection is blamed for its cancellation.
-   */
+  /** A probe that has first waited as a sibling is near its deadline, so it blames nothing. */
   constructor(readonly hasWaited: boolean) {}
 }
 
 export class Probes {
-  /**
-   * Whether a probe has failed because the client rejected its inner call. All calls are then
-   * admitted while a probe runs.
-   */
+  /** A probe has failed because its inner call was not recognized. So all calls pass beside one. */
   hidesInnerCalls = false;
   /** The probes that run, or whose report has no answer yet. */
   private readonly pending = new Map<Ticket, Probe>();
@@ -127,26 +79,17 @@ export class Probes {
     private readonly siblings = { wait: false },
   ) {}
 
-  /**
-   * Returns the tracker for the offline breaker's next half-open period. It keeps the count of late
-   * rounds, and whether siblings wait.
-   */
+  /** The tracker for the offline breaker's next half-open period, which keeps all evidence. */
   next(): Probes {
     return new Probes(this.late, this.siblings);
   }
 
-  /**
-   * Returns the tracker to use after the cluster has changed the circuit's state. It keeps the
-   * count of late rounds, but siblings no longer wait.
-   */
+  /** The tracker for the next generation, which keeps only the late rounds. */
   nextGeneration(): Probes {
     return new Probes(this.late);
   }
 
-  /**
-   * Remembers an admitted probe, which becomes the trial after three late rounds. `hasWaited` says
-   * that this call has first waited as the sibling of another probe.
-   */
+  /** Remembers an admitted probe, and makes it a trial if one is due. */
   begin(ticket: Ticket, hasWaited: boolean): void {
     // A program can forget to end a probe. So drop the probes for which no sibling waits any more.
     this.forget((other) => other.began + SIBLING_AGE + PROBE_WAIT_LIMIT < ticket.began);
@@ -202,8 +145,7 @@ export class Probes {
     const probe = this.pending.get(ticket);
     if (!probe || probe.isCancelled) return;
     probe.isCancelled = true;
-    // The probe's function can end long after its signal has aborted, so the abort counts as the
-    // cancellation. Only a rejection before that time can have caused it.
+    // Only a rejection before the abort can have caused it.
     const cancelledAt = Math.min(probe.abortedAt, now);
     const earlier = probe.rejections.filter(({ at }) => at <= cancelledAt);
     if (earlier.some(({ at, isAnswered }) => !isAnswered && cancelledAt - at <= BLAME_TIME)) {
@@ -224,8 +166,7 @@ export class Probes {
       this.late.rounds = 0;
       if (probe.isTrial && outcome === "success") this.siblings.wait = true;
     }
-    // Siblings wait until the cluster has answered the report of the probe's end. A probe without a
-    // permit has no such report, and a slow probe was reported when it became slow.
+    // No report is awaited without a permit, and a slow probe was reported when it became slow.
     if (!ticket.permit || ticket.wasSlow) this.pending.delete(ticket);
   }
 

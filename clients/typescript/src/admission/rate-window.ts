@@ -1,22 +1,10 @@
 /**
- * The failure rate of the recent calls of this process, over a sliding window.
- *
- * The window covers the time `rules.window`, and slides in ten *steps*, so that it need not store
- * single calls. For example, a window of 10 s has steps of 1 s, and one pair of counters for each
- * step. When a new step begins, the oldest one is dropped.
- *
- * The window *reaches* the rate if it has at least `rules.minCalls` calls, and at least the
- * fraction `rules.rate` of them has failed. With 20 and 0.5, 10 failures among 20 calls reach it.
- * 10 failures among 19 calls do not, because the calls are too few.
- *
- * Usually the cluster computes the failure rate of a circuit. The client needs its own rate for two
- * things. While the cluster is unreachable, the rate opens a circuit breaker in this process.
- * Otherwise, reaching the rate makes the client report its calls at once.
+ * The failure rate of the recent calls of this process, for the offline breaker and the rate alarm.
+ * The window slides in steps, so that it need not store single calls.
  */
 
 import type { OfflineRules } from "./view.js";
 
-/** The window moves in so many steps. */
 const STEPS = 10;
 
 /** The counters of one step. `step` is its number: the time divided by the length of a step. */

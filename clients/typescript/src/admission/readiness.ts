@@ -1,46 +1,6 @@
 /**
- * Says when this process should try its next call.
- *
- * A consumer of a queue should take no messages while its calls would be rejected. But it cannot
- * wait for the circuit to close. Only a call shows that the dependency is back, and if all
- * consumers wait, nobody makes that call. So this module gives the consumer a *pause* that ends by
- * itself. When no pause is left, the circuit is *ready*. There are three cases:
- *
- * - The circuit is healthy, or only limits an overload. It is ready.
- * - The circuit is open, and rejects all calls. The pause is the rest of the open period. If the
- *   circuit opened 20 s ago for 60 s, the pause is 60 - 20 = 40 s.
- * - The circuit admits only a few calls, and the process cannot know which. That is so while it is
- *   half-open, and during a stop. Such a circuit is ready until it rejects a call. The rejection
- *   begins a pause, the *backoff*. The backoff lasts for the rejection's time to retry, but at
- *   least 0.5 s and at most 5 s. It ends early if the circuit's state changes or the stop ends.
- *
- * A pause is only advice. A call that the program makes during a pause is decided as usual.
- *
- * Terms:
- *
- * - The *gate* is the object that has all that one process knows about one circuit.
- * - A *view* is the cluster's message about one circuit. It tells the client whether to admit
- *   calls, and when to report their outcomes.
- * - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
- *   cluster's permission for one probe.
- * - A *hold* begins when this client alone has had enough failures in a row to open the circuit.
- *   New calls then wait until the cluster has answered the report of these failures.
- * - The *offline breaker* is an ordinary circuit breaker in this process. It decides about calls
- *   while the cluster cannot. It also decides during a *suspension*, which is the cluster's order
- *   that this client alone rejects its calls, because only they fail.
- * - A *mode* is an operator's order that overrules the policy, such as `forced_open`. A node has a
- *   *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
- *   without a quorum, and can be out of date. The client obeys it only if it finds no node with a
- *   quorum.
- * - A *stop* is an adaptive circuit's answer to an outage. The circuit stays closed, but admits
- *   only a trickle of calls.
- * - A client is *offline* when it has had no working cluster for some time, by default 3 s. A
- *   single circuit is also offline when its requests for permits have had no answer for that time.
- * - A circuit is *missing* while the cluster does not have it. A client *registers* the circuit to
- *   create it there.
- * - A *stream* is a lasting connection on which a node sends each changed view at once.
- *
- * Times are in milliseconds. See "Readiness" in docs/internals/protocol.md.
+ * Says when this process should try its next call. Times are in milliseconds. See "Readiness" in
+ * docs/internals/mechanisms.md.
  */
 
 import { onAbort } from "../base/signals.js";
@@ -48,10 +8,7 @@ import { awaited, Signal } from "../base/time.js";
 import type { Gate } from "./gate.js";
 import type { CircuitState } from "./state.js";
 
-/**
- * The shortest backoff. It is also the pause if the open period has passed, but the view still says
- * that the circuit is open.
- */
+/** The shortest backoff. It is also the pause until the half-open view arrives. */
 const SHORTEST_BACKOFF = 500;
 /** The longest backoff. It is also the pause that is stated if the real one has no end. */
 const LONGEST_BACKOFF = 5000;
@@ -69,10 +26,7 @@ export function readyIn(gate: Gate, now: number): number {
   return Math.ceil(pause === "backoff" ? Math.max((state.breaker ?? state).backoffEnd - now, 0) : pause);
 }
 
-/**
- * Begins the backoff after a rejection, if the circuit is one that admits a few calls. `retryAfter`
- * is the rejection's time to retry.
- */
+/** Begins the backoff after a rejection, if the circuit is one that admits a few calls. */
 export function backOff(gate: Gate, now: number, retryAfter: number): void {
   if (pauseOf(gate, now) !== "backoff") return;
   const { state } = gate;
@@ -122,12 +76,8 @@ async function sleep(
   for (const stop of stops) stop();
 }
 
-/**
- * Whether the next call would wait for a view, because the circuit is missing or its view is out of
- * date. Such a circuit counts as ready. This function sends no request.
- */
+/** Whether the next call would wait for a view. Such a circuit counts as ready. */
 function wouldAwaitView({ state, registration, context }: Gate, now: number): boolean {
-  // `feed` fetches the views. `search` asks further nodes, and can bring a heard mode.
   const { view, heard, search, feed } = state;
   if (!(view.missing ? registration.isAwaited(now) : now < (feed?.awaitUntil ?? 0))) return false;
   if (context.unreachable) return false;
@@ -139,22 +89,17 @@ function wouldAwaitView({ state, registration, context }: Gate, now: number): bo
 function pauseOf({ state, context }: Gate, now: number): Pause {
   const pause = knownPause(state, now);
   if (pause === 0 || state.isOffline(now)) return pause;
-  // In two cases, only a call makes the client ask the cluster again: its requests for permits get
-  // no answer, or it has no stream. A consumer must then try a call from time to time.
+  // Without answers about permits or without a stream, only a call asks the cluster again.
   return now >= state.unansweredAt || !context.settings.stream ? "backoff" : pause;
 }
 
-/**
- * Returns the pause by what would decide about the next call. That is the first of these that
- * applies: a heard mode, the offline breaker, a hold, or the view.
- */
+/** The pause by what would decide about the next call, in the order of `decide`. */
 function knownPause(state: CircuitState, now: number): Pause {
   const { view } = state;
   const breaker = state.offlineBreaker(now);
   const forcing = state.heard.forcing(now);
   if (forcing) return forcing.admit === "none" ? restUntil(forcing.modeUntil, now) : 0;
   if (breaker) {
-    // The setting `onUnreachable` can allow or reject all calls in place of the breaker.
     const choice = state.offlineChoice();
     if (choice === "reject") return OFFLINE_RETRY;
     if (choice === "allow" || breaker.stateAt(now) === "closed") return 0;
@@ -162,15 +107,11 @@ function knownPause(state: CircuitState, now: number): Pause {
   }
   // During a hold, a call waits and is not rejected at once.
   if (state.hold) return 0;
-  // `admit` is "none" while the circuit is open, and "ask" while half-open. `isDown` marks a stop.
   if (view.admit === "none") return restUntil(view.modeUntil || view.retryAt, now) || SHORTEST_BACKOFF;
   return view.admit === "ask" || view.shedding?.isDown ? "backoff" : 0;
 }
 
-/**
- * The next time at which the pause can change without a message from the cluster. The client or the
- * circuit then goes offline, or the client may repeat a registration that the cluster has refused.
- */
+/** The next time at which the pause can change without a message from the cluster. */
 function handoverAt({ state, registration }: Gate, now: number): number {
   const times = [state.feed?.offlineAt ?? Infinity, state.unansweredAt, registration.retryAt];
   return Math.min(...times.filter((at) => at > now));

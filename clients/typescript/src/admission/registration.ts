@@ -1,33 +1,6 @@
 /**
- * Says when the client registers a circuit, and whether calls wait for the answer.
- *
- * The cluster counts the calls of a circuit only after a client has *registered* it. A registration
- * creates the circuit in the cluster, with the policy that the program declares. It travels in a
- * `Sync`, the request with which a client also reports its calls. The answer is a *view*, the
- * cluster's message that says whether to admit the circuit's calls.
- *
- * A view can say that the circuit is *missing*, which means that the cluster does not have it. The
- * client's reaction depends on the cause:
- *
- * - The circuit is new, or the cluster has removed it because it was idle. The next call registers
- *   it. If the cluster refuses, for example because it is full, calls do not try again for 10 s.
- * - Somebody has *unregistered* the circuit, that is, deleted it on purpose. Calls must not bring
- *   it back. Only an explicit registration by the program does.
- *
- * The cluster tells the two causes apart by *revisions*, which are positions in its log of events.
- * Each view has one. The client sends the revision at which it last saw the circuit exist, and the
- * circuit stays missing if it was unregistered after that. For example, the client sends 900, and
- * an operator has unregistered the circuit at 950. So the cluster does not create it again.
- *
- * Registering a circuit that exists usually leaves its policy as it is. With the option
- * `followDeployment`, the registration has the flag `follow`. Its policy then replaces the one that
- * an earlier release of the program has declared. The client sends that flag until the cluster has
- * answered it once, and again after the circuit was missing.
- *
- * If a policy does not apply as declared, the cluster's answer has a *note* that says why. The
- * client logs each kind of note once.
- *
- * Times are in milliseconds. See "Register" in docs/internals/protocol.md.
+ * Says when the client registers a circuit, and whether calls wait for the answer. Times are in
+ * milliseconds. See "Registration" in docs/internals/mechanisms.md.
  */
 
 import type { State } from "../base/errors.js";
@@ -38,10 +11,7 @@ import type { View } from "./view.js";
 /** For this long after a refusal, no call registers the circuit. */
 const REFUSAL_PAUSE = 10_000;
 
-/**
- * What the program has declared about a circuit. The program can make several objects for one
- * circuit, and they all use the same declaration.
- */
+/** What the program has declared. All its objects for one circuit share the declaration. */
 export interface Declaration {
   readonly name: wire.Name;
   readonly registration: wire.Registration;
@@ -84,21 +54,14 @@ export class Registration {
     return { ...registration, follow: this.hasFollowed ? undefined : registration.follow };
   }
 
-  /**
-   * Returns what a Sync says about this circuit. That is its name, the revision `seen`, the
-   * registration if one is allowed now, and a `tag`. The tag identifies the view that the client
-   * has, so that the node can leave out an unchanged view.
-   */
+  /** What a Sync says about this circuit. It has the registration if one is allowed now. */
   wanted(tag: string): wire.Wanted {
     const { name } = this.declaration;
     const register = !this.unregistered && clock() >= this.retryAt ? this.message() : undefined;
     return { name, tag, seen: this.seen, register };
   }
 
-  /**
-   * Sends the registration. It does nothing if the circuit is unregistered, if a registration is on
-   * its way, or if the cluster has refused one in the last 10 s.
-   */
+  /** Sends the registration, unless one is on its way, was just refused, or is unwanted. */
   request(now: number): void {
     if (this.unregistered || this.awaitUntil || now < this.retryAt) return;
     this.awaitUntil = now + this.waitLimit;
@@ -106,10 +69,8 @@ export class Registration {
   }
 
   /**
-   * Handles a call that finds no view, and registers the circuit if that is allowed.
-   *
-   * The client can have sent the registration long before the first call, at its start. The wait
-   * for the answer then begins anew, so that the first call can wait for the whole `waitLimit`.
+   * Handles a call that finds no view. The registration can be long on its way, so the first call
+   * begins the wait anew.
    */
   onCall(now: number): void {
     if (!this.wasCalled && this.awaitUntil) this.awaitUntil = now + this.waitLimit;
@@ -133,8 +94,7 @@ export class Registration {
   onView(view: View, unregistered: boolean): void {
     if (view.missing) this.hasFollowed = false;
     else this.seen = view.revision;
-    // The circuit was missing, and exists again. A process of an older release may have registered
-    // it, with an old policy. So this process sends its own policy again.
+    // A process with an older policy may have created the circuit again.
     if (this.wasMissing && !view.missing && this.message().follow) this.send();
     this.wasMissing = view.missing;
     this.unregistered = view.missing && (this.unregistered || unregistered);
@@ -152,9 +112,7 @@ export class Registration {
 
   /** Returns whether to log a note of this kind, and remembers it if so. */
   takeNote(kind: string): boolean {
-    // A note of the kind `kept` says that the circuit has kept a policy other than the declared
-    // one, because the registration had no `follow`. A program that uses `follow` sends the flag
-    // only at first. So its later registrations can get that note, which would mislead.
+    // Only the first registration has `follow`, so `kept` for a later one would mislead.
     if (this.noted.has(kind) || (kind === "kept" && this.declaration.registration.follow)) return false;
     this.noted.add(kind);
     return true;

@@ -1,14 +1,7 @@
 /**
- * Logs when this process starts and stops rejecting the calls of a circuit.
- *
- * In an outage, a process can reject thousands of calls a second, so a line for each would flood
- * the log. A circuit gets one line when its rejections begin, and one when they end. It gets at
- * most one such pair in 10 s.
- *
- * The *line budget* of a client is 20 lines in each *period* of 10 s, for all its circuits
- * together. A circuit that gets a line is *named*. When the budget is used up, further circuits are
- * only *counted*. For example, if 50 circuits open at once, the log names 20. At the end of the
- * period, it says "30 more circuits reject calls".
+ * Logs when a circuit begins to reject calls, and when it admits all again. An outage can hit
+ * hundreds of circuits, so a period has a budget of lines that name one. Further circuits are only
+ * counted, as in "30 more circuits reject calls".
  */
 
 import type { Log } from "../base/log.js";
@@ -19,14 +12,10 @@ const PERIOD = 10_000;
 /** The line budget of each period. */
 const MAX_LINES = 20;
 
-/** The rejections of one circuit. */
 export class Rejections {
   /** The cause and explanation of the first rejection. Undefined while all calls are admitted. */
   why: string | undefined;
-  /**
-   * Whether the circuit was named or counted when its rejections began. Undefined if the log does
-   * not say at present that it rejects calls.
-   */
+  /** How the log says that the circuit rejects calls. Undefined if it does not. */
   logged: "named" | "counted" | undefined;
   /** Until this time, new rejections of the circuit get no line. */
   quietUntil = -Infinity;
@@ -67,9 +56,7 @@ export class RejectionLog {
     this.beginPeriod(now);
     this.waiting.delete(rejections);
     if (!why === !logged) return;
-    // A line waits in two cases. The circuit rejects calls again before `quietUntil`. Or a named
-    // circuit admits calls again, and the budget is used up. Merely counting that circuit would
-    // leave "rejects calls" as its last line.
+    // The recovery of a named circuit waits for room, or "rejects calls" would stay its last line.
     if (why ? now < rejections.quietUntil : logged === "named" && this.room === 0) {
       this.waiting.add(rejections);
     } else if (why) {

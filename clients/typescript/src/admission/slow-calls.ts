@@ -1,17 +1,6 @@
 /**
- * Notices when running calls become slow.
- *
- * A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`. The
- * client must count it at that moment, because a call that hangs may never end. So one timer
- * watches all running calls of a circuit. Each call is represented by its `Ticket`, the record that
- * it got at its admission.
- *
- * A *stall* is a time in which the process did not run, as in a long garbage collection. It is not
- * the dependency's fault, so its length is added to the time that a call may take. For example,
- * `slow_call_duration` is 1 s, and the process stalls for 0.4 s during a call. That call becomes
- * slow after 1 + 0.4 = 1.4 s.
- *
- * See "Slow calls" in docs/internals/protocol.md.
+ * Counts a call at the moment when it becomes slow, because a call that hangs never ends. Stalls
+ * delay that moment. See "Items" and "Stalls" in docs/internals/mechanisms.md.
  */
 
 import type { Clock } from "../base/clock.js";
@@ -34,10 +23,7 @@ export class SlowCalls {
     this.checkAt(ticket.slowAt, ticket.began);
   }
 
-  /**
-   * Stops watching a call. If the call is slow, it is counted here, because a slow call can end
-   * before the timer fires.
-   */
+  /** Stops watching a call, and counts it if it has become slow before the timer fired. */
   remove(ticket: Ticket, now: number): void {
     if (ticket.slowAt === Infinity || !this.running.delete(ticket)) return;
     if (now >= this.dueAt(ticket)) this.onSlow(ticket, now);

@@ -1,49 +1,9 @@
 /**
- * The view of a circuit: what the cluster tells this client to do.
+ * Turns a node's message about a circuit into the form by which calls are decided. See "Gates and
+ * views" in docs/internals/mechanisms.md.
  *
- * The rules of a policy run in the cluster. A client gets only their result, the *view*. Its field
- * `admit` says what to do with a call:
- *
- * - `all`: admit it, unless a ramp or shedding rejects it.
- * - `none`: reject it, because the circuit is open.
- * - `ask`: ask the cluster for permission, because the circuit is half-open.
- * - `missing`: decide without the cluster, which does not have this circuit.
- *
- * The view also says when to report outcomes, and how to decide if the cluster becomes unreachable.
- *
- * A node sends durations and no times of day, because the clocks of machines differ. For example,
- * it sends `none` with a `retry_after_ms` of 40,000. The client turns that into a time of its own
- * clock, 40 s after the view's arrival.
- *
- * In this module, durations and times are in milliseconds. A time that never comes, and a threshold
- * that is turned off, are usually `Infinity`.
- *
- * Terms:
- *
- * - A *generation* is a number that the cluster raises with each change of the circuit's state. A
- *   call keeps the generation in which it was admitted. Only calls of the current generation can
- *   change the state.
- * - A *mode* is an operator's order that overrules the policy, such as `forced_open`. A node has a
- *   *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
- *   without a quorum, and can be out of date. The client obeys it only if it finds no node with a
- *   quorum.
- * - A *ramp* is a time after the circuit has closed, in which it admits a rising fraction of the
- *   calls.
- * - *Shedding* is how an adaptive circuit rejects calls without opening. It admits only a fraction
- *   of the calls, or sets a *limit* on how many run at a time.
- * - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for a
- *   class, which ignores its failures or counts them separately. All other failures count for the
- *   policy's *general rule*.
- * - A *hold* begins when this client alone has had enough failures in a row to open the circuit.
- *   New calls then wait until the cluster has answered the report of these failures.
- * - The *offline breaker* is an ordinary circuit breaker in this process. It decides about calls
- *   while the cluster cannot. It also decides during a *suspension*, which is the cluster's order
- *   that this client alone rejects its calls, because only they fail.
- * - A call is *sampled* if the client has chosen it at random for a report at once. A large fleet
- *   cannot report every call at once, so the cluster counts its consecutive failures only among the
- *   sampled calls.
- * - A *regular* report sends the waiting outcomes to the cluster, about once a second. An *early*
- *   report goes at once, because an outcome can change a decision.
+ * Durations and times are in milliseconds. A time that never comes, and a threshold that is off,
+ * are usually `Infinity`.
  */
 
 import type { State } from "../base/errors.js";
@@ -60,9 +20,7 @@ export interface Shedding {
   readonly share: number;
   /** Why the circuit sheds calls. */
   readonly explanation: string | undefined;
-  /**
-   * Whether the dependency is down. The circuit stays closed, but admits only a trickle of calls.
-   */
+  /** Marks a stop. */
   readonly isDown: boolean;
   /** A rejected call is told to try again after about this time. */
   readonly retryAfter: number;
@@ -84,17 +42,11 @@ export class Reporting {
   readonly slowCalls: boolean;
   /** Whether a failure is reported at once if its error says when to try again. */
   readonly retryAfter: boolean;
-  /**
-   * The fraction of the successes that are sampled. Undefined means that the client does not
-   * sample, and all calls count for consecutive failures.
-   */
+  /** The fraction of the successes that are sampled. Undefined if all calls count as sampled. */
   readonly share: number | undefined;
   /** Failures are sampled this many times as often. */
   readonly failureFactor: number;
-  /**
-   * In a quick series of failures, too few might be sampled to open the circuit. So if the N
-   * failures that begin a hold all come within N times this duration, they all count as sampled.
-   */
+  /** If the N failures of a hold come within N times this duration, all count as sampled. */
   readonly burst: number;
   /** The longest time between two regular reports. */
   readonly every: number;
@@ -117,8 +69,6 @@ export class Reporting {
     this.share = report.share;
     this.failureFactor = Math.max(report.failure_factor ?? 1, 1);
     this.burst = report.burst_ms ?? 0;
-    // A node sends 0 or nothing for a threshold that is off. `wire.limit` turns that into
-    // `Infinity`.
     this.every = wire.limit(report.every_ms);
     this.everyCalls = wire.limit(report.every_calls);
     this.rates = report.rates ?? false;
@@ -129,9 +79,8 @@ export class Reporting {
 }
 
 /**
- * The rules of the offline breaker. It opens after `failures` failures in a row. It also opens if
- * it has seen at least `minCalls` calls within the time `window`, and the fraction `rate` of them
- * has failed. A `rate` of 0 turns that rule off. The breaker stays open for the time `open`.
+ * The offline breaker opens for the time `open`: after `failures` in a row, or at the `rate` among
+ * at least `minCalls` of the last `window`. A `rate` of 0 turns that rule off.
  */
 export class OfflineRules {
   readonly failures: number;
@@ -149,15 +98,9 @@ export class OfflineRules {
   }
 }
 
-/**
- * The policy's rules for classes. A key is a class, or one of the ranges `4xx` and `5xx`.
- * `holdAfter` is how many failures of that rule in a row begin a hold.
- */
+/** The rules by class, or by `4xx` and `5xx`. A run of `holdAfter` failures begins a hold. */
 export class ClassRules extends Map<string, { ignored: boolean; holdAfter: number; implied: boolean }> {
-  /**
-   * Whether the user has set a rule for this name. An `implied` rule is one that the node has
-   * added, such as that for the 404s of an adaptive circuit.
-   */
+  /** Whether the user has set a rule for this name. The node adds the `implied` ones. */
   states(name: string): boolean {
     return this.get(name)?.implied === false;
   }
@@ -176,11 +119,7 @@ export class ClassRules extends Map<string, { ignored: boolean; holdAfter: numbe
 }
 
 export class View {
-  /** Identifies the content, so that a node need not send an unchanged view again. */
   tag: string;
-  /**
-   * A position in the cluster's log of events. The view with the higher revision is the newer one.
-   */
   revision: number;
   readonly admit: "all" | "none" | "ask" | "missing";
   readonly missing: boolean;
@@ -250,11 +189,7 @@ export function isMissing(view: Partial<wire.View>): boolean {
   return view.admit !== "all" && view.admit !== "none" && view.admit !== "ask";
 }
 
-/**
- * Returns the offline breaker's rules for a circuit that the cluster does not have. The options of
- * the declared `policy` come first. `defaults` are the cluster's values for the options that the
- * policy does not set. The result has the form of a view from a node.
- */
+/** The view of a missing circuit: the declared `policy` over the cluster's `defaults`. */
 export function rulesOf(
   policy: wire.Policy,
   standalone: boolean,
@@ -262,8 +197,7 @@ export function rulesOf(
 ): Partial<wire.View> {
   const base = defaults ?? { failures: 5, open_ms: 60_000 };
   const rules = Object.entries(policy.classes?.rules ?? {});
-  // A standalone client is set up to work without any cluster, as in tests. It ignores the options
-  // that are read from `further`, because they need a cluster.
+  // A standalone client ignores the options that need a cluster.
   const further = standalone ? {} : policy;
   // The offline breaker has only one count, so the lower of these two thresholds opens it.
   const failures = [policy.max_attempts ?? base.failures, further.failure_count_threshold];
