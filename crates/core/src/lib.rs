@@ -48,14 +48,10 @@ pub mod format;
 // Applies commands to the state.
 pub mod machine;
 
-mod old_paths;
-
 pub use command::reply::{Refusal, Reply};
 pub use command::{Batch, Command};
 pub use feature_level::FeatureLevel;
 pub use machine::Machine;
-#[doc(hidden)]
-pub use old_paths::*;
 pub use report::Summary;
 pub use types::ids::{CircuitName, Name};
 pub use types::metadata::Metadata;

@@ -41,12 +41,8 @@ pub mod api;
 // Starts and stops all of this.
 pub mod lifecycle;
 
-mod old_paths;
-
 pub use brama_raft::fault_build;
 pub use lifecycle::Node;
-#[doc(hidden)]
-pub use old_paths::*;
 
 /// The services' descriptors, for reflection and for the metrics of each method.
 const DESCRIPTORS: [&[u8]; 2] = [brama_proto::DESCRIPTORS, tonic_health::pb::FILE_DESCRIPTOR_SET];

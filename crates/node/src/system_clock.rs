@@ -13,10 +13,6 @@ pub struct SystemClock {
     start: Instant,
 }
 
-/// The name of [`SystemClock`] in the first release.
-#[doc(hidden)]
-pub use SystemClock as SystemClocks;
-
 impl SystemClock {
     /// The monotonic time begins at zero now.
     pub fn new() -> Self {

@@ -47,7 +47,6 @@ mod replica;
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
-mod old_paths;
 
 pub use brama_core::access::TokenId;
 pub use cluster_clock::TimeSource;
@@ -56,8 +55,6 @@ pub use consensus::progress::Stall;
 pub use errors::{AdminError, ProposeError, ReadError, StartError};
 pub use failpoints::fault_build;
 pub use membership::old_members::{running_members, serving_majority};
-#[doc(hidden)]
-pub use old_paths::*;
 pub use options::{Options, Origin, Timing};
 pub use replica::Replica;
 pub use rpc::history_service::{HistoryHandler, HistoryStream};

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 
 /// These declare their modules in `lib.rs` from the lowest layer to the highest.
 const LAYERED: [&str; 6] = ["core", "control", "raft", "node", "client", "proxy"];
-/// These modules stand outside of the layers.
-const EXEMPT: [&str; 2] = ["old_paths", "testing"];
+/// The client's fake cluster stands outside of the layers.
+const TESTING: &str = "testing";
 
 fn crates() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates")
@@ -92,11 +92,7 @@ fn no_import_runs_upwards() {
                 },
             )
         };
-        for (index, layer) in layers
-            .iter()
-            .enumerate()
-            .filter(|(_, layer)| !EXEMPT.contains(layer))
-        {
+        for (index, layer) in layers.iter().enumerate().filter(|(_, layer)| **layer != TESTING) {
             for (file, code) in code_of(&source.join(layer)) {
                 let file = file.strip_prefix(&source).unwrap();
                 let depth = file.iter().filter(|part| *part != "mod.rs").count();

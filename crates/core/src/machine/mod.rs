@@ -72,8 +72,6 @@ use self::event_recorder::EventRecorder;
 pub use self::health::CircuitHealth;
 use self::policy_resolver::PolicyResolver;
 use self::shared_reports::SharedReports;
-#[doc(hidden)]
-pub use self::suspensions::SuspendedClient as StoppedClient;
 pub use self::suspensions::{SuspendedClient, Suspension};
 use crate::circuit::Circuit;
 pub use crate::circuit::fleet::suspended::Suspended;

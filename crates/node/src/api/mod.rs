@@ -24,9 +24,6 @@ use brama_proto::{convert, v1};
 use brama_raft::Replica;
 
 use self::grpc::EventMessageCache;
-/// The name of [`NormalizeName`] in the first release.
-#[doc(hidden)]
-pub use self::similar_names::NormalizeName as Appearance;
 pub use self::similar_names::NormalizeName;
 use self::similar_names::SimilarNames;
 use self::warnings::Warnings;
