@@ -25,6 +25,7 @@ use self::place::Places;
 pub use self::place::{FileError, FileErrors};
 pub use self::schema::schema;
 pub use self::tables::has_too_many_tables;
+pub use self::text::misleading_character;
 pub use self::value::{GLOBAL_OPTIONS, GlobalOption, Source, Written};
 pub use self::write::write;
 

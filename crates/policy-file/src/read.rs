@@ -11,7 +11,7 @@ use brama_proto::v1;
 use toml_edit::{Item, Key, TableLike};
 
 use crate::place::{FileError, FileErrors, MAX_ERRORS, Place, key_of};
-use crate::text::{Text, excerpt};
+use crate::text::{SyntaxError, Text, excerpt};
 use crate::value::{self, GLOBAL_OPTIONS};
 use crate::{PolicyFiles, binding, nearest};
 
@@ -26,15 +26,9 @@ pub(crate) fn files<'a>(
     let mut found = Found::default();
     for (name, bytes) in files {
         let first_error = found.errors.len();
-        let text = Text::decode(bytes);
-        let mut reader = Reader {
-            file: name.into(),
-            text: &text,
-            owner: None,
-            is_complete: true,
-            found: &mut found,
-        };
-        reader.file();
+        if let Err(SyntaxError { line, text }) = file(name, bytes, &mut found) {
+            found.add_error(name, line, None, text);
+        }
         found.errors[first_error..].sort_by_key(|error| error.line);
     }
     let Found {
@@ -48,6 +42,19 @@ pub(crate) fn files<'a>(
     Err(FileErrors { errors, has_more })
 }
 
+fn file(name: &str, bytes: &[u8], found: &mut Found) -> Result<(), SyntaxError> {
+    let text = Text::decode(bytes)?;
+    let document = text.parse()?;
+    let mut reader = Reader {
+        file: name.into(),
+        text: &text,
+        owner: None,
+        found,
+    };
+    reader.top(document.as_table());
+    Ok(())
+}
+
 /// What the files so far have.
 #[derive(Default)]
 struct Found {
@@ -55,6 +62,19 @@ struct Found {
     errors: Vec<FileError>,
     /// The file and the line of each entry.
     seen: HashMap<Subject, (Arc<str>, usize)>,
+}
+
+impl Found {
+    fn add_error(&mut self, file: &str, line: usize, key: Option<&str>, text: String) {
+        if self.errors.len() <= MAX_ERRORS {
+            self.errors.push(FileError {
+                file: file.to_owned(),
+                line,
+                key: key.map(str::to_owned),
+                text,
+            });
+        }
+    }
 }
 
 /// What an entry is for.
@@ -70,8 +90,6 @@ struct Reader<'a> {
     file: Arc<str>,
     text: &'a Text,
     owner: Option<String>,
-    /// False if lines with syntax errors were left out, so a key that is missing may be there.
-    is_complete: bool,
     found: &'a mut Found,
 }
 
@@ -82,17 +100,11 @@ struct Entry<'a> {
 }
 
 impl Reader<'_> {
-    fn file(&mut self) {
-        let (document, errors) = self.text.parse();
-        self.is_complete = errors.is_empty();
-        for error in errors {
-            self.error(error.line, None, error.text);
-        }
-        let Some(document) = document else { return };
-        let mut top = self.entry(document.as_table(), None, String::new());
+    fn top(&mut self, table: &dyn TableLike) {
+        let mut top = self.entry(table, None, String::new());
         self.owner = self.name(&mut top, "owner");
         self.found.files.owners.extend(self.owner.clone());
-        if self.is_complete && !top.table.contains_key("owner") {
+        if !top.table.contains_key("owner") {
             let text = "owner is missing: begin the file with the team or repository that keeps it, such as \
                         owner = \"shop\"";
             self.error(1, Some("owner"), text.to_owned());
@@ -144,7 +156,7 @@ impl Reader<'_> {
         };
         let mut entry = self.entry(table, span, title);
         let (scope, identifier) = (self.name(&mut entry, "scope"), self.name(&mut entry, "name"));
-        if self.is_complete && !table.contains_key("name") {
+        if !table.contains_key("name") {
             self.invalid(
                 &entry,
                 "name",
@@ -153,8 +165,8 @@ impl Reader<'_> {
         }
         let owner = self.owner(&mut entry);
         let policy = self.options(&mut entry, &CIRCUIT_KEYS, None);
-        let has_scope = self.is_complete && scope.is_some() == table.contains_key("scope");
-        let Some(identifier) = identifier.filter(|_| has_scope || scope.is_some()) else {
+        let is_scope_valid = scope.is_some() == table.contains_key("scope");
+        let Some(identifier) = identifier.filter(|_| is_scope_valid) else {
             return;
         };
         let name = v1::CircuitName { scope, identifier };
@@ -182,7 +194,7 @@ impl Reader<'_> {
 
     fn profile(&mut self, name: &str, table: &dyn TableLike, span: Option<Range<usize>>) {
         let mut entry = self.entry(table, span, format!("profile {}", excerpt(name)));
-        if let Err(problem) = self.check_name(name) {
+        if let Err(problem) = check_name(name) {
             self.error(entry.place.line, None, format!("the name of a profile {problem}"));
         }
         let profile = v1::ProfileEntry {
@@ -271,11 +283,9 @@ impl Reader<'_> {
             .place
             .keys
             .push((key, self.text.line(span_of(entry.table, key))));
-        let value = match self.text.is_lossy && value::has_replacement_character(item) {
-            true => Err(NOT_UNICODE.to_owned()),
-            false => read(item),
-        };
-        value.map_err(|problem| self.invalid(entry, key, &problem)).ok()
+        read(item)
+            .map_err(|problem| self.invalid(entry, key, &problem))
+            .ok()
     }
 
     fn name(&mut self, entry: &mut Entry, key: &'static str) -> Option<String> {
@@ -291,13 +301,6 @@ impl Reader<'_> {
     /// The entry's own owner, or that of the file.
     fn owner(&mut self, entry: &mut Entry) -> Option<String> {
         self.name(entry, "owner").or_else(|| self.owner.clone())
-    }
-
-    fn check_name(&self, name: &str) -> Result<(), String> {
-        match self.text.is_lossy && name.contains(char::REPLACEMENT_CHARACTER) {
-            true => Err(NOT_UNICODE.to_owned()),
-            false => check_name(name),
-        }
     }
 
     fn check_unique(&mut self, subject: Subject, place: &Place) {
@@ -356,18 +359,9 @@ impl Reader<'_> {
     }
 
     fn error(&mut self, line: usize, key: Option<&str>, text: String) {
-        if self.found.errors.len() <= MAX_ERRORS {
-            self.found.errors.push(FileError {
-                file: self.file.to_string(),
-                line,
-                key: key.map(str::to_owned),
-                text,
-            });
-        }
+        self.found.add_error(&self.file, line, key, text);
     }
 }
-
-const NOT_UNICODE: &str = "has bytes that are not UTF-8: save the file as UTF-8";
 
 fn span_of(table: &dyn TableLike, key: &str) -> Option<Range<usize>> {
     table.key(key).and_then(Key::span)

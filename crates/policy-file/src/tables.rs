@@ -1,7 +1,5 @@
 //! Counts the tables and lists of a file before it is parsed, because each takes over a kilobyte.
 
-use crate::text::Text;
-
 /// Brackets and braces. The largest valid file has about 20,000.
 const MAX_BRACKETS: usize = 50_000;
 /// These, and the dots of keys. With a dotted key for each option of each class, a file has 70,000.
@@ -18,7 +16,8 @@ pub fn has_too_many_tables(bytes: &[u8]) -> bool {
         return false;
     }
     let (mut brackets, mut dots) = (0, 0);
-    for line in Text::decode(bytes).lines() {
+    // A file that is no text is never parsed.
+    for line in brama_text::decode(bytes).unwrap_or_default().lines() {
         // A text of several lines can end here, so a quote says nothing about what follows.
         let counts_all = line.contains("\"\"\"") || line.contains("'''");
         let (mut quote, mut is_escaped) = (None, false);

@@ -1,11 +1,9 @@
-//! The text of a file, however an editor has saved it, and its syntax.
+//! The lines of a file, and its syntax.
 
 use std::ops::Range;
 
 use toml_edit::{ImDocument, TomlError};
 
-/// After this number of syntax errors, the rest of a file is not read. Each costs one more pass.
-const MAX_SYNTAX_ERRORS: usize = 8;
 /// The longest part of a file that an error repeats, in bytes.
 const MAX_QUOTED_BYTES: usize = 80;
 
@@ -14,45 +12,25 @@ pub(crate) struct Text {
     /// With `\n` at the ends of lines.
     text: String,
     line_starts: Vec<usize>,
-    /// Whether U+FFFD stands for bytes that are no text. In a comment, they do no harm.
-    pub(crate) is_lossy: bool,
 }
 
-/// What is wrong with a line, such as a missing quote.
+/// What is wrong with a line, such as a missing quote. The rest of its file is not read.
 pub(crate) struct SyntaxError {
     pub(crate) line: usize,
     pub(crate) text: String,
 }
 
 impl Text {
-    /// Decodes UTF-8 or UTF-16, with or without a byte order mark.
-    pub(crate) fn decode(bytes: &[u8]) -> Self {
-        let (text, is_lossy) = match bytes {
-            [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => utf16(bytes, u16::from_le_bytes),
-            [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => utf16(bytes, u16::from_be_bytes),
-            _ => (
-                String::from_utf8_lossy(bytes).into(),
-                str::from_utf8(bytes).is_err(),
-            ),
-        };
-        // Old programs on Windows end a file with Ctrl-Z. Joined files have further marks.
-        let text = text.trim_start_matches('\u{feff}').trim_end_matches('\u{1a}');
-        let text = text
-            .replace("\r\r\n", "\n")
-            .replace("\r\n", "\n")
-            .replace('\r', "\n");
-        let text = text.replace("\n\u{feff}", "\n");
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, SyntaxError> {
+        let text = brama_text::decode(bytes).map_err(|error| SyntaxError {
+            line: error.line,
+            text: format!("this line {}", error.flaw),
+        })?;
         let ends = text.match_indices('\n').map(|(at, _)| at + 1);
-        Self {
+        Ok(Self {
             line_starts: std::iter::once(0).chain(ends).collect(),
             text,
-            is_lossy,
-        }
-    }
-
-    /// The lines, without their ends.
-    pub(crate) fn lines(&self) -> impl Iterator<Item = &str> {
-        self.text.lines()
+        })
     }
 
     /// The line in which a part of the text begins. The first is 1.
@@ -61,38 +39,40 @@ impl Text {
         self.line_starts.partition_point(|start| *start <= at)
     }
 
-    /// Parses the text. A wrong line with a key and a value is left out, so that the errors of the
-    /// other lines are found, too. Without a document, the last error is of another kind.
-    pub(crate) fn parse(&self) -> (Option<ImDocument<String>>, Vec<SyntaxError>) {
-        let (mut rest, mut errors) = (self.text.clone(), Vec::new());
-        while errors.len() < MAX_SYNTAX_ERRORS {
-            let error = match ImDocument::parse(rest.clone()) {
-                Ok(document) => return (Some(document), errors),
-                Err(error) => error,
-            };
+    pub(crate) fn parse(&self) -> Result<ImDocument<&str>, SyntaxError> {
+        ImDocument::parse(self.text.as_str()).map_err(|error| {
             let line = self.line(error.span());
-            let start = self.line_starts[line - 1];
-            let content = rest[start..].lines().next().unwrap_or_default();
-            errors.push(SyntaxError {
+            let content = self.text[self.line_starts[line - 1]..].lines().next();
+            SyntaxError {
                 line,
-                text: explain(&error, content),
-            });
-            if assignment(content).is_none() || content.contains(['[', '{']) {
-                break;
+                text: explain(&error, content.unwrap_or_default()),
             }
-            let length = content.len();
-            rest.replace_range(start..start + length, &" ".repeat(length));
-        }
-        (None, errors)
+        })
     }
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> (String, bool) {
-    let (pairs, rest) = bytes.as_chunks();
-    let units: Vec<_> = pairs.iter().copied().map(unit).collect();
-    let mut text = String::from_utf16_lossy(&units);
-    text.extend(rest.first().map(|_| char::REPLACEMENT_CHARACTER));
-    (text, !rest.is_empty() || String::from_utf16(&units).is_err())
+/// Advice for a line that is no valid TOML, if it has a character that people cannot see, or take
+/// for another one.
+pub fn misleading_character(line: &str) -> Option<String> {
+    let code = line.split('#').next().unwrap_or_default();
+    // A soft hyphen, spaces without width, marks of direction, and a byte order mark.
+    let is_invisible = |c: &char| matches!(c, '\u{ad}' | '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}');
+    if code.contains(['\u{201c}', '\u{201d}', '\u{201e}', '\u{2018}', '\u{2019}']) {
+        return Some("TOML needs straight quotes (\"), and this line has typographic ones".to_owned());
+    }
+    if let Some(space) = code.chars().find(|c| c.is_whitespace() && !c.is_ascii()) {
+        return Some(format!(
+            "replace the character U+{:04X} with a space",
+            u32::from(space)
+        ));
+    }
+    // Not even a comment can have a control character.
+    let control = line.chars().find(|c| c.is_ascii_control() && *c != '\t');
+    let hidden = code.chars().find(is_invisible).or(control)?;
+    Some(format!(
+        "remove the invisible character U+{:04X}",
+        u32::from(hidden)
+    ))
 }
 
 /// The key and the value of a line such as `expiry = 30s # comment`.
@@ -115,10 +95,8 @@ fn explain(error: &TomlError, line: &str) -> String {
     let code = line.split('#').next().unwrap_or_default();
     let advice = if message.contains("duplicate key") || message.contains("too large") {
         message
-    } else if code.contains(['\u{201c}', '\u{201d}', '\u{201e}', '\u{2018}', '\u{2019}']) {
-        "TOML needs straight quotes (\"), and this line has typographic ones".to_owned()
-    } else if let Some(space) = code.chars().find(|c| c.is_whitespace() && !c.is_ascii()) {
-        format!("replace the character U+{:04X} with a space", u32::from(space))
+    } else if let Some(advice) = misleading_character(line) {
+        advice
     } else {
         match assignment(line) {
             Some((_, "")) => "the value is missing".to_owned(),

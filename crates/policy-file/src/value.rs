@@ -349,16 +349,6 @@ fn classes(item: &Item, source: Source) -> Result<ClassRules, String> {
     Ok(rules)
 }
 
-/// Whether a text or a key in the value has U+FFFD.
-pub(crate) fn has_replacement_character(item: &Item) -> bool {
-    let has = |text: &str| text.contains(char::REPLACEMENT_CHARACTER);
-    let mut entries = item.as_table_like().into_iter().flat_map(|table| table.iter());
-    let mut list = item.as_array().into_iter().flatten();
-    item.as_str().is_some_and(has)
-        || entries.any(|(key, item)| has(key) || has_replacement_character(item))
-        || list.any(|value| has_replacement_character(&Item::Value(value.clone())))
-}
-
 #[cfg(test)]
 mod tests {
     use brama_core::policy::spec::OPTIONS;

@@ -21,6 +21,7 @@ impl BearerToken {
     /// `None`: the text, without a byte order mark and spaces around it, is empty or has
     /// characters that no token has.
     pub fn new(text: &str) -> Option<Self> {
+        // A shell keeps the mark in `BRAMA_TOKEN=$(cat FILE)`.
         let text = text.trim_start_matches('\u{feff}').trim();
         let is_token = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_graphic());
         let mut header = HeaderValue::from_str(&format!("{BEARER}{text}")).ok()?;
@@ -33,11 +34,7 @@ impl BearerToken {
     /// # Errors
     /// The file cannot be read, or does not contain one.
     pub fn read(path: &Path) -> io::Result<Self> {
-        let text = String::from_utf8(std::fs::read(path)?);
-        // PowerShell's `>` writes UTF-16.
-        let text = text
-            .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "it is not UTF-8: save it as UTF-8"))?;
-        Self::new(&text)
+        Self::new(&brama_text::read(path)?)
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it does not contain a token"))
     }
 }

@@ -13,7 +13,7 @@ use x509_cert::der::pem::LineEnding;
 use x509_cert::der::{Decode as _, Encode as _, EncodePem as _};
 use x509_cert::ext::pkix::{BasicConstraints, SubjectKeyIdentifier};
 
-use crate::files::{provider, without_marks};
+use crate::files::provider;
 use crate::issue::IssueError;
 
 /// A CA with its private key.
@@ -37,8 +37,7 @@ impl Authority {
     /// # Errors
     /// [`IssueError::CaKey`], [`IssueError::OtherCa`] or [`IssueError::NoCa`].
     pub fn new(key: &str, certificates: &str) -> Result<Self, IssueError> {
-        let key =
-            PrivateKeyDer::from_pem_slice(without_marks(key).as_bytes()).map_err(|_| IssueError::CaKey)?;
+        let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).map_err(|_| IssueError::CaKey)?;
         let key = provider()
             .key_provider
             .load_private_key(key)
@@ -122,7 +121,6 @@ impl Authority {
 
 /// The certificates in a text in PEM format, without those that cannot be read.
 pub(crate) fn parse(text: &str) -> Vec<Certificate> {
-    let text = without_marks(text);
     let all = CertificateDer::pem_slice_iter(text.as_bytes()).map_while(Result::ok);
     all.filter_map(|der| Certificate::from_der(&der).ok()).collect()
 }

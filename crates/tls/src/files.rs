@@ -1,8 +1,10 @@
 //! Reads certificates, keys and CAs.
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use brama_text::Flaw;
 use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring;
@@ -34,10 +36,10 @@ pub(crate) struct PemFile {
 
 impl PemFile {
     pub(crate) fn read(path: &Path) -> Result<Self, TlsError> {
-        match std::fs::read(path) {
-            Ok(bytes) => Ok(Self {
+        match read_pem(path) {
+            Ok(text) => Ok(Self {
                 path: path.to_owned(),
-                bytes: without_marks(&String::from_utf8_lossy(&bytes)).into_bytes(),
+                bytes: text.into_bytes(),
             }),
             Err(source) => Err(TlsError::Read {
                 path: path.to_owned(),
@@ -102,9 +104,21 @@ impl PemFile {
     }
 }
 
-/// Removes byte order marks. Editors on Windows write one, and joined files can have several.
-pub(crate) fn without_marks(text: &str) -> String {
-    text.replace('\u{feff}', "")
+/// The text of a file in PEM format.
+///
+/// # Errors
+/// The file cannot be read, or its encoding hides its blocks.
+pub fn read_pem(path: &Path) -> io::Result<String> {
+    let text = match brama_text::decode(&std::fs::read(path)?) {
+        Ok(text) => text,
+        Err(error) if error.flaw == Flaw::Nul && !error.lossy.contains("-----BEGIN") => {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, error.to_string()));
+        }
+        // PEM allows any bytes between its blocks, such as the names that OpenSSL writes there.
+        Err(error) => error.lossy,
+    };
+    // Joined files have further marks, and the parser would silently skip the block after each.
+    Ok(text.replace('\u{feff}', ""))
 }
 
 /// The cryptography of all connections.

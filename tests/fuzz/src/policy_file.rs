@@ -53,7 +53,8 @@ fn seeds() -> Vec<Vec<u8>> {
     let sample = project_file("config/policies.toml");
     let inline = "owner = 'a'\ncircuit = [{ name = 'b', owner = 'c', classes = ['x=1'] }]\n\
         profile.p.bind = [{ scope = '', metadata.'k=' = 'v*' }, 'all']\ndefaults.cleanup_interval = '1h 5s'\n";
-    let utf16 = inline.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let marked = format!("\u{feff}{inline}");
+    let utf16 = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
     let two_files = "owner = 'a'\n[profile.a]\nbase = 'b'\n\x0cowner = 'b'\n[profile.b]\nbase = 'a'\n";
     vec![sample.into(), inline.into(), utf16, two_files.into()]
 }

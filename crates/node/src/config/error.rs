@@ -17,12 +17,14 @@ pub enum ConfigError {
     },
     /// The file is not valid TOML, has an unknown key, or a value of the wrong type. The source
     /// names the line.
-    #[error("in the configuration file {}: {source}", path.display())]
+    #[error("in the configuration file {}: {source}{}", path.display(), advice.as_deref().unwrap_or_default())]
     File {
         /// The path as given.
         path: PathBuf,
         /// The line, the column and the expected value.
         source: Box<toml::de::Error>,
+        /// The cause of a syntax error, if it is a character that the line does not show.
+        advice: Option<String>,
     },
     /// An environment variable that begins with `BRAMA_`, but is not a setting.
     #[error(

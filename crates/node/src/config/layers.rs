@@ -1,12 +1,12 @@
 //! Merges the layers of a configuration, and records the origin of each value.
 
-use std::io;
 use std::path::{Path, PathBuf};
 
 use figment::value::{Dict, Map, Value};
 use figment::{Figment, Metadata, Profile, Provider};
 use serde::de::Error as _;
 
+use brama_policy_file::misleading_character;
 use brama_proto::convert::has_months;
 
 use super::Config;
@@ -47,8 +47,6 @@ pub struct Loaded {
     pub config: Config,
     /// All keys with their values and origins, in the order of the documentation.
     pub settings: Vec<Setting>,
-    /// Warnings about valid settings that are probably mistakes. The caller should log them.
-    pub doubts: Vec<String>,
 }
 
 impl Sources {
@@ -85,14 +83,10 @@ pub fn load(sources: &Sources) -> Result<Loaded, ConfigError> {
     let origins = Origins { figment: &figment };
     // Each layer was parsed on its own before, so this is not expected to fail.
     let raw: Raw = figment.extract().map_err(|error| origins.blame(&error))?;
+    refuse_likely_mistakes(&origins)?;
     let config = validate(raw, &origins)?;
     let settings = settings(&config, &origins);
-    let doubts = doubts(&origins);
-    Ok(Loaded {
-        config,
-        settings,
-        doubts,
-    })
+    Ok(Loaded { config, settings })
 }
 
 /// The origins of values.
@@ -144,13 +138,14 @@ impl Provider for Layer {
 }
 
 fn file_layer(path: &Path) -> Result<Layer, ConfigError> {
-    let text = read_text(path).map_err(|source| ConfigError::Read {
+    let text = brama_text::read(path).map_err(|source| ConfigError::Read {
         path: path.to_owned(),
         source,
     })?;
     let in_file = |source| ConfigError::File {
         path: path.to_owned(),
         source: Box::new(source),
+        advice: syntax_advice(&text),
     };
     // Parse strictly first, because only this error shows the line.
     toml::from_str::<Raw>(&text).map_err(|error| {
@@ -167,14 +162,11 @@ fn file_layer(path: &Path) -> Result<Layer, ConfigError> {
     })
 }
 
-fn read_text(path: &Path) -> io::Result<String> {
-    let bytes = std::fs::read(path)?;
-    let problem = match bytes.as_slice() {
-        // PowerShell's `>` writes UTF-16.
-        [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => "it is UTF-16: save it as UTF-8",
-        _ => "it is not UTF-8: save it as UTF-8",
-    };
-    String::from_utf8(bytes).map_err(|_| io::Error::new(io::ErrorKind::InvalidData, problem))
+/// Names the character that causes a syntax error, if the quoted line does not show it.
+fn syntax_advice(text: &str) -> Option<String> {
+    let at = text.parse::<toml::Table>().err()?.span()?.start;
+    let line_start = text.get(..at)?.rfind('\n').map_or(0, |end| end + 1);
+    misleading_character(text[line_start..].lines().next()?)
 }
 
 fn environment_layers(environment: &[(String, String)]) -> Result<Vec<Layer>, ConfigError> {
@@ -190,15 +182,14 @@ fn environment_layers(environment: &[(String, String)]) -> Result<Vec<Layer>, Co
     ours.sort();
     ours.into_iter()
         .map(|(name, text)| {
-            let known = keys::KEYS.iter().find(|(key, _)| keys::variable(key) == *name);
-            let Some((key, kind)) = known else {
+            let Some((key, kind)) = keys::of_variable(name) else {
                 let suggestion = keys::similar(&name[keys::PREFIX.len()..]).map(keys::variable);
                 return Err(ConfigError::UnknownVariable {
                     variable: name.clone(),
                     suggestion,
                 });
             };
-            layer_of(key, *kind, text, format!("environment {name}"))
+            layer_of(key, kind, text, format!("environment {name}"))
         })
         .collect()
 }
@@ -213,13 +204,6 @@ fn flag_layer(flag: &Override) -> Result<Layer, ConfigError> {
             suggestion,
         });
     };
-    if let Some(problem) = likely_mistake(key, &flag.value) {
-        return Err(ConfigError::Invalid {
-            key: key.to_owned(),
-            origin,
-            problem: problem.to_owned(),
-        });
-    }
     layer_of(key, kind, &flag.value, origin)
 }
 
@@ -239,8 +223,11 @@ fn layer_of(key: &'static str, kind: Kind, text: &str, origin: String) -> Result
 
 /// A value that is valid, but probably a mistake.
 fn likely_mistake(key: &str, text: &str) -> Option<&'static str> {
-    if key == "node.data_dir" && text.starts_with('~') {
-        return Some("begins with `~`, which the shell did not replace: write the whole path");
+    if matches!(key, "node.data_dir" | "backup.dir") && text.starts_with('~') {
+        return Some(
+            "begins with `~`, which no shell has replaced: write the whole path. If a node has used this \
+             setting, its files are in `./~` of its working directory",
+        );
     }
     (has_months(text) && is_duration(key, text))
         .then_some("has the unit `M`, which is months: write `m` for minutes, or `month`")
@@ -256,15 +243,17 @@ fn is_duration(key: &str, text: &str) -> bool {
     humantime::parse_duration(text).is_ok() && takes(text) && !takes("no duration")
 }
 
-/// Settings in the file that are probably mistakes. They are warnings and not errors, because
-/// existing files must keep working.
-fn doubts(origins: &Origins<'_>) -> Vec<String> {
-    let doubt = |key: &str| {
+fn refuse_likely_mistakes(origins: &Origins<'_>) -> Result<(), ConfigError> {
+    let mistake = |key: &str| {
         let value = origins.figment.find_value(key).ok()?;
-        let problem = likely_mistake(key, value.as_str()?)?;
-        Some(format!("{key} ({}) {problem}", origins.of(key)))
+        Some(ConfigError::Invalid {
+            problem: likely_mistake(key, value.as_str()?)?.to_owned(),
+            key: key.to_owned(),
+            origin: origins.of(key),
+        })
     };
-    keys::KEYS.iter().filter_map(|(key, _)| doubt(key)).collect()
+    let first = keys::KEYS.iter().find_map(|(key, _)| mistake(key));
+    first.map_or(Ok(()), Err)
 }
 
 /// Parses a text. The error says what was expected.
@@ -332,6 +321,6 @@ mod tests {
             assert!(!durations.contains(&text), "{text}");
         }
         assert_eq!(suspicious("5m"), [""; 0]);
-        assert_eq!(suspicious("~/data"), ["node.data_dir"]);
+        assert_eq!(suspicious("~/data"), ["node.data_dir", "backup.dir"]);
     }
 }

@@ -29,20 +29,32 @@ fn the_encoding_and_the_line_ends_do_not_matter() {
     let utf16 = |text: &str, unit: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(unit).collect::<Vec<_>>();
     for bytes in [
         windows.clone().into_bytes(),
-        format!("{windows}\u{1a}").into_bytes(),
+        text.replace('\n', "\r\r\n").into_bytes(),
         text.replace('\n', "\r").into_bytes(),
         text.trim_end().into(),
         utf16(&windows, u16::to_le_bytes),
         utf16(&windows, u16::to_be_bytes),
-        utf16(&text, u16::to_le_bytes),
-        utf16(&text, u16::to_be_bytes),
-        [b"# Latin-1: caf\xe9\n", text.as_bytes()].concat(),
     ] {
         assert_eq!(request(&bytes), request(&text));
     }
-    let latin = errors(b"owner = 'a'\r\n[[circuit]]\r\nname = 'caf\xe9'\r\nclasses = { '\xe9' = 1 }");
-    assert_eq!(latin.matches("save the file as UTF-8").count(), 2, "{latin}");
-    assert!(latin.starts_with("a.toml:3: "), "{latin}");
+}
+
+#[test]
+fn other_encodings_and_invisible_characters_are_named() {
+    let utf16: Vec<_> = SAMPLE.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (bytes, line, cause) in [
+        (&utf16[..], 1, "UTF-16 without a byte order mark"),
+        (b"owner = 'a'\r\n[[circuit]]\r\nname = 'caf\xe9'", 3, "Latin-1"),
+        (b"owner = 'a'\r# caf\xe9", 2, "Latin-1"),
+        (b"owner = 'a'\r\n\x1a", 2, "U+001A"),
+        ("owner = 'a'\n\u{feff}[defaults]".as_bytes(), 2, "U+FEFF"),
+        ("owner =\u{a0}'a'".as_bytes(), 1, "U+00A0"),
+        ("owner\u{200b} = 'a'".as_bytes(), 1, "U+200B"),
+    ] {
+        let found = errors(bytes);
+        let is_right = found.starts_with(&format!("a.toml:{line}: ")) && found.contains(cause);
+        assert!(is_right && found.lines().count() == 1, "{found}");
+    }
 }
 
 #[test]
@@ -161,17 +173,24 @@ fn an_error_names_file_line_key_and_what_to_write() {
 
 #[test]
 fn the_errors_of_all_files_come_at_once() {
-    let first = circuit("expiry = 30s\nwindow = 5\nramp_min = 5%\n[defaults]\nexpiri = '1s'");
+    let first = circuit("expiry = 30\nwindow = 5\nramp_min = 5\n[defaults]\nexpiri = '1s'");
     let second = circuit("[defaults]");
-    let found = PolicyFiles::read([("a", first.as_bytes()), ("b", second.as_bytes())]).unwrap_err();
+    let third = circuit("expiry = 30s\nramp_min = 5%");
+    let files = [("a", &first), ("c", &third), ("b", &second)];
+    let found = PolicyFiles::read(files.map(|(name, text)| (name, text.as_bytes()))).unwrap_err();
     let places: Vec<_> = found
         .errors
         .iter()
         .map(|error| format!("{}:{}", error.file, error.line))
         .collect();
-    assert_eq!(places, ["a:4", "a:5", "a:6", "a:8", "b:4"], "{found}");
+    // A syntax error ends its file.
+    assert_eq!(
+        places,
+        ["a:4", "a:5", "a:6", "a:8", "c:4", "b:2", "b:4"],
+        "{found}"
+    );
     assert!(
-        found.errors[4].text.starts_with("defaults is also at a:7"),
+        found.errors[6].text.starts_with("defaults is also at a:7"),
         "{found}"
     );
 

@@ -17,7 +17,7 @@ const MAX_BYTES: u64 = 32 * 1024 * 1024;
 const MAX_SEPARATORS: usize = 400_000;
 /// What an entry with all options adds to that, in a file that is only compared.
 const SEPARATORS_PER_CIRCUIT: usize = 80;
-const CIRCUIT: &[u8] = b"[[circuit]]";
+const CIRCUIT: &str = "[[circuit]]";
 const STANDARD_INPUT: &str = "-";
 
 /// How many circuits a command takes.
@@ -106,13 +106,13 @@ fn files_of(arguments: &[PathBuf]) -> Result<(Vec<PathBuf>, Vec<PathBuf>), Comma
 /// Refuses a file for which the parser would need too much memory.
 fn check_separators(name: &str, bytes: &[u8], size: Size) -> CommandResult {
     let (mut separators, mut allowed) = (0, MAX_SEPARATORS);
-    for line in bytes.split(|byte| b"\r\n".contains(byte)) {
-        // In UTF-16, every other byte of these characters is 0.
-        let text = || line.iter().filter(|byte| !b"\0 \t".contains(byte));
-        if text().next() != Some(&b'#') {
+    // A file that is no text is never parsed.
+    for line in brama_text::decode(bytes).unwrap_or_default().lines() {
+        let text = || line.bytes().filter(|byte| !b" \t".contains(byte));
+        if text().next() != Some(b'#') {
             separators += text().filter(|byte| b"=[{,.".contains(byte)).count();
         }
-        if size == Size::Export && text().take(CIRCUIT.len()).eq(CIRCUIT) {
+        if size == Size::Export && text().take(CIRCUIT.len()).eq(CIRCUIT.bytes()) {
             allowed += SEPARATORS_PER_CIRCUIT;
         }
     }

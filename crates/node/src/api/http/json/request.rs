@@ -45,11 +45,15 @@ impl RequestJson {
             check_json_counts(&repaired)?;
             parsed = serde_json::from_slice(&repaired);
         }
-        let fields =
-            match parsed.map_err(|error| bad_request(format!("the body is not valid JSON: {error}")))? {
-                Value::Object(fields) => fields,
-                _ => return Err(bad_request("the body must be a JSON object").into()),
-            };
+        let fields = match parsed {
+            Ok(Value::Object(fields)) => fields,
+            Ok(_) => return Err(bad_request("the body must be a JSON object").into()),
+            // JSON has no other encoding, but `curl --json @FILE` sends what an editor has saved.
+            Err(_) if body.contains(&0) || str::from_utf8(body).is_err() => {
+                return Err(bad_request("the body is not valid JSON: it must be UTF-8").into());
+            }
+            Err(error) => return Err(bad_request(format!("the body is not valid JSON: {error}")).into()),
+        };
         // Fields in the URL belong to the message, too, but not to the body.
         let is_unknown = |name: &&String| expected.fields.iter().all(|field| field.name() != **name);
         if !route.is_of_fleet()
