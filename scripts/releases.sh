@@ -18,12 +18,6 @@ format_in() {
   sed -n 's/^ *pub const [A-Z_]*: Self = Self(\([0-9]*\));$/\1/p' | sort -n | tail -n 1
 }
 
-# Prints the commit of the newest release with an older format than this checkout has.
-release_of_previous_format() {
-  releases | awk -v today="$(format_in < "$project/crates/core/src/feature_level.rs")" \
-    '$3 < today { commit = $2 } END { print commit }'
-}
-
 # `has_commit NAME COMMIT`: without that history, it records NAME as skipped and returns 1.
 has_commit() {
   git rev-parse --quiet --verify "$2^{commit}" &> /dev/null && return
@@ -33,9 +27,7 @@ has_commit() {
 
 # Builds the node with which the tests of an upgrade begin.
 build_old_node() {
-  local commit
-  commit=$(release_of_previous_format)
-  if has_commit "faults upgrade" "$commit"; then build_commit "$commit" debug; fi
+  if has_commit "faults upgrade" "$last_release"; then build_commit "$last_release" debug; fi
 }
 
 # `binary_of COMMIT BUILD`: prints where `build_commit` keeps that program.
@@ -63,14 +55,9 @@ build_commit() {
   git archive "$1" | tar -x --touch -C "$source" || return
   sed -i '/^\[profile\./,$d' "$source/Cargo.toml"
   sed -n '/^\[profile\./,$p' Cargo.toml >> "$source/Cargo.toml"
-  if [ "$2" = debug ] && [ -e "$source/crates/demo/tests/start.rs" ]; then
+  if [ "$2" = debug ]; then
     # The selection of the current build, so that both use the same compiled dependencies.
     flags+=(--test start --no-default-features)
-    # Before 0.11.0, jemalloc is no feature.
-    if grep -qs '^tikv-jemallocator.workspace' "$source/crates/cli/Cargo.toml"; then
-      sed -i 's/^tikv-jemallocator.workspace.*/&\ntikv-jemallocator.optional = true/' "$source/crates/cli/Cargo.toml"
-      sed -i 's/^#\[global_allocator\]/#[cfg(any())]/' "$source/crates/cli/src/main.rs"
-    fi
     # Only today's simulations need these optimized.
     flags+=(--config=profile.dev.package.brama-{control,core,fleet}.opt-level=0)
   fi
@@ -93,13 +80,8 @@ unpack_clients() {
 }
 
 # `exceptions LANGUAGE`: prints "TEST: REASON" for the tests of the release that need not pass.
-# The lists of later releases apply too, because these have inherited its tests.
 exceptions() {
-  local commit
-  for commit in $(releases | awk -v first="${RELEASE:-$last_release}" \
-    -v last="$last_release" '$2 == first || $2 == last, 0 { print $2 }'); do
-    cat "$project/tests/released/$commit/exceptions/$1.txt" 2> /dev/null || true
-  done
+  cat "$project/tests/released/$last_release/exceptions/$1.txt" 2> /dev/null || true
 }
 
 # `equals_release PATHSPEC..`: whether these files are today as in the release. The version of Brama

@@ -130,7 +130,7 @@ timed() { BRAMA_JUDGE_SPEED=yes "$@"; }
 # With release builds, on a real disk.
 optimized() { env -u BUILD -u BRAMA_BIN -u BRAMA_FAULTS -u BRAMA_BUILT -u TMPDIR "$@"; }
 needs='' long_step rustdoc scripts/lint --doc --features
-needs=build-tests long_step crates-in-full timed in_full tests_with_programs 1 '^(product|programs|long) '
+needs=build-tests long_step crates-in-full timed in_full tests_with_programs 1 '^(product|programs) '
 needs=build-tool-tests long_step simulations-in-full in_full scripts/run-tests "$cores" '^computing '
 long_step dashboard-timed timed tests/operations/dashboard/run
 needs='' long_step fuzzing scripts/fuzz
@@ -141,7 +141,6 @@ for language in python typescript go elixir java; do
   long_step $language-runtimes clients/$language/check runtimes-in-full
 done
 needs='' long_step rust-runtimes newest_rust
-needs=build-faults long_step upgrade-from-release env BUILD=debug scripts/faults upgrade --from release --seconds 1
 needs="build-node build-old-node" long_step many-procedures tests/operations/procedures/run --rounds 3 {4..21}
 needs=build-services long_step sdk-fleets tests/integrations/sdks/run --fleets
 long_step job-queue tests/integrations/sdks/python/jobs

@@ -66,6 +66,7 @@ def test_a_release_is_frozen_or_leaves_the_tree_clean(tmp_path: Path) -> None:
     assert checkout.read(f"tests/released/{commit}/transcript.txt").endswith("$ brama new\n")
     assert checkout.read(f"tests/released/{commit}/exceptions/go.txt") == "TestA: uses internals\n"
     checkout.run("cmp ../data.tar.zst tests/released/format-77.tar.zst && [ ! -e tests/released/next ]")
+    assert checkout.run("ls tests/released/*/transcript.txt").count("transcript") == 1
 
 
 @pytest.mark.parametrize(

@@ -11,9 +11,11 @@
 mod format_10;
 mod format_11;
 mod format_12;
+mod format_13;
 mod format_7;
 mod format_8;
 mod format_9;
+mod hashes;
 mod since_format_6;
 
 use std::collections::BTreeMap;
@@ -40,10 +42,13 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// The exit code of a change that may have been applied.
 const OUTCOME_UNKNOWN: i32 = 7;
 
+/// An archive whose log raises the feature level. It has only a few expected responses.
+const RAISED: &str = "raised-to-13.tar.zst";
+
 /// Defines a test for each archive.
 macro_rules! archives {
     ($($test:ident: $file:literal,)*) => {
-        const WITH_OWN_TEST: &[&str] = &[$($file),*];
+        const WITH_OWN_TEST: &[&str] = &[RAISED, $($file),*];
         $(#[test]
         fn $test() {
             check_archive(&releases().join($file));
@@ -61,22 +66,29 @@ archives! {
     a_cluster_continues_with_the_data_of_0_10_0: "format-10.tar.zst",
     a_cluster_continues_with_the_data_of_0_11_0: "format-11.tar.zst",
     a_cluster_continues_with_the_data_of_0_12_0: "format-12.tar.zst",
+    a_cluster_continues_with_the_data_of_0_13_0: "format-13.tar.zst",
 }
 
 #[test]
 fn a_cluster_continues_with_the_data_of_all_other_archives() {
-    let mut archives: Vec<PathBuf> = fs::read_dir(releases())
-        .expect("the folder of releases")
-        .map(|entry| entry.expect("an entry").path())
-        .filter(|path| path.extension().is_some_and(|extension| extension == "zst"))
-        .filter(|path| !WITH_OWN_TEST.iter().any(|file| path.ends_with(file)))
-        .collect();
+    let mut archives = archives();
+    archives.retain(|path| !WITH_OWN_TEST.iter().any(|file| path.ends_with(file)));
     if let Some(more) = std::env::var_os("BRAMA_RELEASED_DATA") {
         archives.extend(std::env::split_paths(&more));
     }
     for archive in &archives {
         check_archive(archive);
     }
+}
+
+fn archives() -> Vec<PathBuf> {
+    let entries = fs::read_dir(releases()).expect("the folder of releases");
+    let mut archives: Vec<_> = entries
+        .map(|entry| entry.expect("an entry").path())
+        .filter(|path| path.extension().is_some_and(|extension| extension == "zst"))
+        .collect();
+    archives.sort();
+    archives
 }
 
 fn check_archive(archive: &Path) {
@@ -110,6 +122,7 @@ fn check_archive(archive: &Path) {
         assert_eq!(cluster.events(node), events, "{}: node {node}", cluster.name);
     }
     cluster.report_old_permit();
+    cluster.check_equal_hashes();
 }
 
 /// The nodes of an archive, run by this build.
@@ -238,7 +251,7 @@ impl Cluster {
             ElectionTimeout::Short.apply(&mut settings);
         }
         spec.write_config(origin, &settings).expect("a file");
-        Node::new(env!("CARGO_BIN_EXE_brama").into(), spec).with_env(self.clock())
+        Node::new(brama().get_program().into(), spec).with_env(self.clock())
     }
 
     /// The environment that gives a process the time of the data.
@@ -391,9 +404,7 @@ impl Cluster {
 
     /// A `ReportResponse` with only the fields that the release knew.
     fn without_new_fields(&self, reply: &[u8]) -> Vec<u8> {
-        let build = self.expected["build"].as_str().expect("a commit");
-        let descriptors = fs::read(releases().join(build).join("brama.v1.binpb"));
-        let descriptors = descriptors.unwrap_or_else(|_| brama_proto::DESCRIPTORS.to_vec());
+        let descriptors = fs::read(releases().join("format-1.binpb")).expect("the protocol");
         let pool = DescriptorPool::decode(descriptors.as_slice()).expect("descriptors");
         let kind = pool
             .get_message_by_name("brama.v1.ReportResponse")

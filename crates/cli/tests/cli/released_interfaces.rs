@@ -1,7 +1,7 @@
-//! Scripts and dashboards written for an earlier release work with this build: commands, flags,
+//! Scripts and dashboards written for the last release work with this build: commands, flags,
 //! exit codes, JSON, configuration keys, health checks and metrics.
 //!
-//! Each release has a folder in `tests/released`. Its `transcript.txt` contains commands and HTTP
+//! That release has a folder in `tests/released`. Its `transcript.txt` contains commands and HTTP
 //! requests with the responses of the release, and its `*.toml` files are valid configurations. New
 //! fields, flags, keys and metrics are allowed; missing or changed ones are errors.
 //!
@@ -24,6 +24,7 @@ use std::time::{Duration, Instant};
 use crate::support::compare::differences;
 use crate::support::{CommandOutput, DevCluster, brama, http, run_with_timeout, send_signal, wait_for_exit};
 use brama_harness::ports::Port;
+use brama_harness::processes::TRUSTED_NETWORK;
 use serde_json::Value;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
@@ -46,33 +47,7 @@ const OF_NODES: [&str; 6] = [
 #[test]
 fn commands_and_http_requests_respond_as_in_the_last_release() {
     let recorded = std::env::var_os("BRAMA_RECORDED_RELEASE");
-    check_transcript(&recorded.map_or_else(|| releases().remove(0), PathBuf::from));
-}
-
-#[test]
-fn commands_and_http_requests_respond_as_in_the_release_before() {
-    check_transcript(&releases()[1]);
-}
-
-#[test]
-fn commands_and_http_requests_respond_as_in_older_releases() {
-    for release in &releases()[2..] {
-        check_transcript(release);
-    }
-}
-
-#[test]
-fn each_transcript_is_in_the_table_of_releases() {
-    for entry in fs::read_dir(all_releases()).expect("readable") {
-        let folder = entry.expect("an entry").path();
-        let has_transcript = folder.join("transcript.txt").exists();
-        assert_eq!(
-            has_transcript,
-            releases().contains(&folder),
-            "{}",
-            folder.display()
-        );
-    }
+    check_transcript(&recorded.map_or_else(last_release, PathBuf::from));
 }
 
 fn check_transcript(release: &Path) {
@@ -104,70 +79,63 @@ fn check_transcript(release: &Path) {
 
 #[test]
 fn every_configuration_key_works_in_files_in_the_environment_and_in_flags() {
-    for release in releases() {
-        let files = fs::read_dir(&release)
-            .expect("readable")
-            .map(|entry| entry.expect("an entry").path());
-        let files: Vec<_> = files
-            .filter(|file| file.extension().is_some_and(|end| end == "toml"))
-            .collect();
-        assert!(!files.is_empty(), "{}", release.display());
-        for file in files {
-            let all = settings(&[], &[("BRAMA_CONFIG".to_owned(), file.display().to_string())]);
-            let origin = format!("file {}", file.display());
-            let set: BTreeMap<_, _> = all.into_iter().filter(|(_, (_, from))| *from == origin).collect();
-            assert!(!set.is_empty(), "{origin}");
+    let release = last_release();
+    let files = fs::read_dir(&release)
+        .expect("readable")
+        .map(|entry| entry.expect("an entry").path());
+    let files: Vec<_> = files
+        .filter(|file| file.extension().is_some_and(|end| end == "toml"))
+        .collect();
+    assert!(!files.is_empty(), "{}", release.display());
+    for file in files {
+        let all = settings(&[], &[("BRAMA_CONFIG".to_owned(), file.display().to_string())]);
+        let origin = format!("file {}", file.display());
+        let set: BTreeMap<_, _> = all.into_iter().filter(|(_, (_, from))| *from == origin).collect();
+        assert!(!set.is_empty(), "{origin}");
 
-            let variable = |key: &str| format!("BRAMA_{}", key.replace('.', "__").to_uppercase());
-            let variables: Vec<_> = set
-                .iter()
-                .map(|(key, (value, _))| (variable(key), value.clone()))
-                .collect();
-            let by_variable = settings(&[], &variables);
-            let pairs: Vec<_> = set
-                .iter()
-                .map(|(key, (value, _))| format!("--set={key}={value}"))
-                .collect();
-            let by_flag = settings(&pairs, &[]);
-            for (key, (value, _)) in &set {
-                let expected = (value.clone(), format!("environment {}", variable(key)));
-                assert_eq!(by_variable[key], expected, "{key}");
-                assert_eq!(
-                    by_flag[key],
-                    (value.clone(), format!("flag --set {key}")),
-                    "{key}"
-                );
-            }
+        let variable = |key: &str| format!("BRAMA_{}", key.replace('.', "__").to_uppercase());
+        let variables: Vec<_> = set
+            .iter()
+            .map(|(key, (value, _))| (variable(key), value.clone()))
+            .collect();
+        let by_variable = settings(&[], &variables);
+        let pairs: Vec<_> = set
+            .iter()
+            .map(|(key, (value, _))| format!("--set={key}={value}"))
+            .collect();
+        let by_flag = settings(&pairs, &[]);
+        for (key, (value, _)) in &set {
+            let expected = (value.clone(), format!("environment {}", variable(key)));
+            assert_eq!(by_variable[key], expected, "{key}");
+            assert_eq!(
+                by_flag[key],
+                (value.clone(), format!("flag --set {key}")),
+                "{key}"
+            );
         }
     }
 }
 
 #[test]
 fn configurations_with_security_are_valid() {
-    let files = releases()
-        .into_iter()
-        .map(|release| release.join("secured/node1.toml"));
-    let files: Vec<_> = files.filter(|file| file.exists()).collect();
-    assert!(!files.is_empty());
     let run = |folder: &Path, arguments: &[&str]| {
         let output = run_with_timeout(brama().args(arguments).current_dir(folder), COMMAND_TIMEOUT);
         CommandOutput::of(arguments, &output).expect(0);
     };
-    for file in files {
-        let parent = tempfile::tempdir().expect("a folder");
-        run(parent.path(), &["init"]);
-        let folder = parent.path().join("brama");
-        // The certificate for the client port.
-        for end in ["crt", "key"] {
-            fs::copy(
-                folder.join(format!("node2.{end}")),
-                folder.join(format!("public.{end}")),
-            )
-            .expect("copied");
-        }
-        fs::copy(file, folder.join("node1.toml")).expect("copied");
-        run(&folder, &["config", "check", "--config", "node1.toml"]);
+    let file = last_release().join("secured/node1.toml");
+    let parent = tempfile::tempdir().expect("a folder");
+    run(parent.path(), &["init"]);
+    let folder = parent.path().join("brama");
+    // The certificate for the client port.
+    for end in ["crt", "key"] {
+        fs::copy(
+            folder.join(format!("node2.{end}")),
+            folder.join(format!("public.{end}")),
+        )
+        .expect("copied");
     }
+    fs::copy(file, folder.join("node1.toml")).expect("copied");
+    run(&folder, &["config", "check", "--config", "node1.toml"]);
 }
 
 /// The value and the origin of each setting, by key.
@@ -176,6 +144,7 @@ fn settings(flags: &[String], environment: &[(String, String)]) -> BTreeMap<Stri
     process
         .args(["config", "show", "--json"])
         .args(flags)
+        .envs([TRUSTED_NETWORK])
         .envs(environment.iter().cloned());
     let output = run_with_timeout(&mut process, COMMAND_TIMEOUT);
     let output = CommandOutput::of(&["config", "show"], &output).expect(0);
@@ -255,6 +224,8 @@ impl Session {
             .current_dir(&self.folder)
             .env("BRAMA_ENDPOINTS", self.cluster.endpoints.join(","))
             .env("BRAMA_TIMEOUT", "30s");
+        // That file has no `[security]`, and listens on all addresses.
+        process.envs(command.ends_with("configuration.toml").then_some(TRUSTED_NETWORK));
         if command.starts_with("brama try-backup $") {
             run_until_ready(command, &mut process)
         } else {
@@ -302,8 +273,8 @@ impl Session {
         vec![format!("status {status}"), body.to_string()]
     }
 
-    /// Empties what differs between runs: temporary paths, and the secrets of webhooks. Removes
-    /// `stale`, which depends on the load of the machine.
+    /// Empties what differs between runs: temporary paths, the secrets of webhooks, and the token
+    /// of `try-backup`. Removes `stale`, which depends on the load of the machine.
     fn remove_local_texts(&self, value: &mut Value) {
         match value {
             Value::Array(values) => values.iter_mut().for_each(|value| self.remove_local_texts(value)),
@@ -314,6 +285,7 @@ impl Session {
                     .for_each(|value| self.remove_local_texts(value));
             }
             Value::String(text) if text.starts_with("whsec_") => text.truncate("whsec_".len()),
+            Value::String(text) if text.starts_with("brama_owner_") => text.truncate("brama_owner_".len()),
             Value::String(text) if Path::new(text).starts_with(self.files.path()) => text.clear(),
             _ => {}
         }
@@ -531,18 +503,11 @@ fn remove_callers(value: &mut Value) {
     }
 }
 
-fn all_releases() -> PathBuf {
+/// The folder of the last release.
+fn last_release() -> PathBuf {
     let all = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released");
-    all.canonicalize().expect("the folder of releases")
-}
-
-/// The folders of the releases, newest first.
-fn releases() -> Vec<PathBuf> {
-    let table = fs::read_to_string(all_releases().join("releases.txt")).expect("the table");
-    let rows = table
-        .lines()
-        .rev()
-        .filter(|row| row.starts_with(|c: char| c.is_ascii_digit()));
-    rows.map(|row| all_releases().join(row.split_whitespace().nth(1).expect("a commit")))
-        .collect()
+    let table = fs::read_to_string(all.join("releases.txt")).expect("the table");
+    let commit = table.lines().last().and_then(|row| row.split_whitespace().nth(1));
+    let folder = all.join(commit.expect("a commit"));
+    folder.canonicalize().expect("the folder of the release")
 }

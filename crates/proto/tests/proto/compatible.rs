@@ -1,8 +1,7 @@
-//! Checks that clients of all releases can use the protocol of this build.
+//! Checks that clients of the last release can use the protocol of this build.
 //!
-//! `tests/released/*/brama.v1.binpb` are the compiled descriptors of releases, as
-//! `FileDescriptorSet`. `protoc --include_imports --descriptor_set_out` creates equal ones from the
-//! `.proto` files.
+//! `tests/released/COMMIT/brama.v1.binpb` has its compiled descriptors, as `FileDescriptorSet`.
+//! `protoc --include_imports --descriptor_set_out` creates equal ones from the `.proto` files.
 //!
 //! The test converts each descriptor set to a list of facts, for example "field
 //! brama.v1.Totals.failures: 2, uint64". All facts of a release must still be true. New facts are
@@ -20,7 +19,7 @@ use prost_types::{
 };
 
 #[test]
-fn the_protocols_of_all_releases_are_supported() {
+fn the_protocol_of_the_last_release_is_supported() {
     let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/released");
     let entries = fs::read_dir(released).unwrap();
     let files = entries.map(|entry| entry.unwrap().path().join("brama.v1.binpb"));

@@ -57,6 +57,7 @@ impl Cluster {
         if self.format() >= 11 {
             self.check_offline_probes(3);
         }
+        self.check_equal_hashes();
         self.stop();
         if self.format() >= 7 {
             self.check_backup();

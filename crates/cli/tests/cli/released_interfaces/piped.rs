@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::{NODE_TIMEOUT, Session, releases};
+use super::{NODE_TIMEOUT, Session, last_release};
 
 /// The most lines of a short answer.
 const SHORT: usize = 3;
@@ -38,7 +38,7 @@ const OF_NODES: [&str; 7] = [
 #[test]
 fn commands_print_as_in_the_last_release() {
     let recorded = std::env::var_os("BRAMA_RECORDED_RELEASE").map(PathBuf::from);
-    let release = recorded.clone().unwrap_or_else(|| releases().remove(0));
+    let release = recorded.clone().unwrap_or_else(last_release);
     let file = fs::read_to_string(release.join("piped.txt")).expect("a recording");
     let (mut session, mut errors) = (Session::start(&release), Vec::new());
     let mut entries = file.split("\n$ ");
