@@ -81,7 +81,7 @@ test("an old address leads to the section that has moved", async (t) => {
   assert.ok(MOVED.length > 0);
   for (const { old, target } of MOVED) {
     // A page that has moved as a whole keeps the anchor of the address.
-    const anchor = old.includes("#") ? "" : "#older-clients";
+    const anchor = old.includes("#") ? "" : "#feature-levels";
     const expected = new URL(target + anchor, url + old);
     await page.goto("about:blank");
     await page.goto(url + old + anchor, { waitUntil: "commit" });
