@@ -16,6 +16,7 @@ mod format_7;
 mod format_8;
 mod format_9;
 mod hashes;
+mod rust_client;
 mod since_format_6;
 
 use std::collections::BTreeMap;
@@ -123,6 +124,7 @@ fn check_archive(archive: &Path) {
     }
     cluster.report_old_permit();
     cluster.check_equal_hashes();
+    cluster.check_rust_client();
 }
 
 /// The nodes of an archive, run by this build.
