@@ -1,6 +1,6 @@
 package brama.client;
 
-import brama.client.internal.base.Log;
+import brama.client.internal.base.LogText;
 import java.io.Serializable;
 
 /**
@@ -13,6 +13,6 @@ public record CircuitName(String scope, String identifier) implements Serializab
   /** Is for logs, so it escapes control characters and those that set the direction of text. */
   @Override
   public String toString() {
-    return Log.escape(scope.isEmpty() ? identifier : scope + " / " + identifier);
+    return LogText.escape(scope.isEmpty() ? identifier : scope + " / " + identifier);
   }
 }

@@ -1,10 +1,9 @@
 package brama.client;
 
-import static java.util.Objects.requireNonNull;
-
 import brama.client.internal.api.Client;
 import brama.client.internal.base.Checks;
 import brama.client.internal.base.ClientOptions;
+import brama.client.internal.base.OfflineChoice;
 import brama.client.internal.base.Settings;
 import brama.client.internal.outcome.ReasonRedactor;
 import brama.client.internal.session.ClientRuntime;
@@ -151,7 +150,12 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
 
   /** Sets what decides offline, and about circuits that the cluster refuses. */
   public ClientBuilder onUnreachable(Unreachable choice) {
-    options.onUnreachable = requireNonNull(choice);
+    options.onUnreachable =
+        switch (choice) {
+          case LOCAL -> OfflineChoice.LOCAL;
+          case ALLOW -> OfflineChoice.ALLOW;
+          case REJECT -> OfflineChoice.REJECT;
+        };
     return this;
   }
 
@@ -163,7 +167,7 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
 
   /** Sets a hook for each outcome. It runs in the caller, and its exceptions are logged. */
   public ClientBuilder onCall(CallListener listener) {
-    options.onCall = listener;
+    options.onCall = listener == null ? null : listener::onCall;
     return this;
   }
 

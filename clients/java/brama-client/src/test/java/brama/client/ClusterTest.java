@@ -293,25 +293,24 @@ final class ClusterTest {
   }
 
   @Test
-  void anOptionThatAnOldNodeDropsCausesAWarning() throws Exception {
+  void aLowFeatureLevelCausesAWarningWithTheCommand() throws Exception {
     var node = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
     node.createContext(
         "/",
         exchange -> {
           exchange.getRequestBody().readAllBytes();
-          exchange.sendResponseHeaders(200, 0);
-          exchange.getResponseBody().write("{\"has_quorum\": true}".getBytes(UTF_8));
+          exchange.sendResponseHeaders(501, -1);
           exchange.close();
         });
     node.start();
     var warning = new CompletableFuture<String>();
     Logger logger = Logger.getLogger("brama");
     logger.setFilter(
-        line -> !(line.getMessage().contains("level 8") && warning.complete(line.getMessage())));
+        line -> !(line.getMessage().contains("level 7") && warning.complete(line.getMessage())));
     String old = "127.0.0.1:" + node.getAddress().getPort();
     try (BramaClient client = patient().endpoints(old).stream(false).build()) {
-      client.circuitBuilder("old").policy(Policy.empty().adaptive(true)).build();
-      assertTrue(warning.get().startsWith("adaptive has no effect on old"));
+      client.circuit("old");
+      assertTrue(warning.get().contains("`brama cluster upgrade`"));
     } finally {
       logger.setFilter(null);
       node.stop(0);

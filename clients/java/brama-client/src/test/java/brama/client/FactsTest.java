@@ -8,7 +8,6 @@ import brama.client.internal.admission.Handle;
 import brama.client.internal.admission.items.FactCounts;
 import brama.client.internal.admission.items.Outcomes;
 import brama.client.internal.admission.items.Tally;
-import brama.client.internal.api.Guard;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
 import brama.client.internal.base.Throwables;
@@ -156,8 +155,7 @@ final class FactsTest {
     var options = new CircuitBuilder("a", builder -> null);
     var gate = new Gate(unstarted.runtime.gateContext, options.name);
     var circuit =
-        new Guard(
-            unstarted, gate, new Handle(unstarted.classifier(options.rules()), unstarted), null);
+        unstarted.guardOf(gate, new Handle(unstarted.classifier(options.rules()), unstarted), null);
     gate.onView(view, true, -Clock.SECOND);
     Stream.of(errors).forEach(error -> circuit.pastCall(Duration.ofMillis(7)).fail(error));
     return gate;

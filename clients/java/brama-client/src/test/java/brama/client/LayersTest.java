@@ -10,6 +10,7 @@ import static com.tngtech.archunit.library.Architectures.layeredArchitecture;
 import static com.tngtech.archunit.library.dependencies.SlicesRuleDefinition.slices;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import brama.client.internal.admission.CallState;
 import brama.client.internal.admission.Ticket;
 import brama.client.internal.base.Signal;
 import brama.client.internal.base.Threads;
@@ -28,7 +29,12 @@ import java.net.Socket;
 import java.net.URL;
 import java.net.http.HttpClient;
 import java.nio.channels.Channel;
+import java.util.ArrayDeque;
+import java.util.HashMap;
+import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
+import java.util.Set;
 import java.util.Timer;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Executors;
@@ -38,6 +44,9 @@ import org.junit.jupiter.api.Test;
 
 /** Checks the plan of clients/README.md. It reads class files, so it misses inlined constants. */
 final class LayersTest {
+  /** A reader can still take in so many files that use each other. */
+  private static final int MAX_CIRCLE = 3;
+
   private static final JavaClasses CLIENT =
       new ClassFileImporter()
           .withImportOption(new ImportOption.DoNotIncludeTests())
@@ -49,8 +58,6 @@ final class LayersTest {
           Admission.class,
           CallTimeoutException.class,
           CircuitName.class,
-          ClientBuilder.CallListener.class,
-          ClientBuilder.Unreachable.class,
           ClusterException.class,
           Failure.class,
           Mode.class,
@@ -110,6 +117,42 @@ final class LayersTest {
   }
 
   @Test
+  void onlyThePublicBuilderIsInALargeCircle() {
+    var uses = new HashMap<String, Set<String>>();
+    for (JavaClass type : CLIENT) {
+      Set<String> used = uses.computeIfAbsent(fileOf(type), file -> new HashSet<>());
+      type.getDirectDependenciesFromSelf().forEach(each -> used.add(fileOf(each.getTargetClass())));
+    }
+    var circles = new HashSet<String>();
+    for (String file : uses.keySet()) {
+      List<String> circle =
+          reachable(file, uses).stream()
+              .filter(other -> reachable(other, uses).contains(file))
+              .map(other -> other.replaceFirst(".*\\.", ""))
+              .sorted()
+              .toList();
+      if (circle.size() > MAX_CIRCLE) {
+        circles.add(String.join(" ", circle));
+      }
+    }
+    // The interface makes its builder, which makes the implementation.
+    assertEquals(Set.of("BramaClient Client ClientBuilder Constructors"), circles);
+  }
+
+  private static String fileOf(JavaClass type) {
+    return type.getBaseComponentType().getName().replaceFirst("\\$.*", "");
+  }
+
+  private static Set<String> reachable(String file, Map<String, Set<String>> uses) {
+    var found = new HashSet<String>();
+    var next = new ArrayDeque<>(List.of(file));
+    while (!next.isEmpty()) {
+      uses.getOrDefault(next.remove(), Set.of()).stream().filter(found::add).forEach(next::add);
+    }
+    return found;
+  }
+
+  @Test
   void theLayersBelowTransportOpenNoSocket() {
     noClasses()
         .that(in("base").or(in("outcome")).or(in("admission")))
@@ -151,7 +194,7 @@ final class LayersTest {
     noClasses()
         .that(in("session"))
         .should()
-        .dependOnClassesThat(CALL.or(anyOf(Ticket.class)))
+        .dependOnClassesThat(CALL.or(anyOf(Ticket.class, CallState.class)))
         .check(CLIENT);
   }
 

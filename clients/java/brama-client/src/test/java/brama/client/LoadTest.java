@@ -22,8 +22,7 @@ class LoadTest {
   private final CircuitBuilder options = new CircuitBuilder("a", builder -> null);
   private final Gate gate = new Gate(unstarted.runtime.gateContext, options.name);
   private final Guard circuit =
-      new Guard(
-          unstarted, gate, new Handle(unstarted.classifier(options.rules()), unstarted), null);
+      unstarted.guardOf(gate, new Handle(unstarted.classifier(options.rules()), unstarted), null);
   private final LongSupplier running =
       () -> gate.load.state(0, Clock.read()).integer("running", -1);
 

@@ -5,7 +5,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import brama.client.internal.admission.Gate;
 import brama.client.internal.admission.Handle;
 import brama.client.internal.admission.view.View;
-import brama.client.internal.api.Guard;
 import brama.client.internal.base.Json;
 import com.sun.net.httpserver.HttpServer;
 import java.net.InetSocketAddress;
@@ -33,7 +32,7 @@ final class QuotaTest {
         new Handle(
             unstarted.classifier((ownRule ? options.judgeResult(result -> null) : options).rules()),
             unstarted);
-    assertEquals(response, new Guard(unstarted, gate, handle, null).call(() -> response));
+    assertEquals(response, unstarted.guardOf(gate, handle, null).call(() -> response));
     return outcomes.get(0);
   }
 

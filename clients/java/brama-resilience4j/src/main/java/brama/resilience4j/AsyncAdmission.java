@@ -1,6 +1,5 @@
 package brama.resilience4j;
 
-import brama.resilience4j.Gate.Decision;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;

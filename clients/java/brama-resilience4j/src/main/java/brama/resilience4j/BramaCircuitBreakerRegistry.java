@@ -1,5 +1,6 @@
 package brama.resilience4j;
 
+import static brama.resilience4j.Logging.LOG;
 import static java.util.Objects.requireNonNull;
 
 import brama.client.BramaClient;
@@ -35,7 +36,6 @@ import java.util.function.Supplier;
 public final class BramaCircuitBreakerRegistry
     extends AbstractRegistry<CircuitBreaker, CircuitBreakerConfig>
     implements CircuitBreakerRegistry {
-  static final System.Logger LOG = System.getLogger("brama.resilience4j");
 
   private final BramaClient client;
   private final String scope;

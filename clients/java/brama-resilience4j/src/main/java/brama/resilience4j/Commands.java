@@ -1,6 +1,6 @@
 package brama.resilience4j;
 
-import static brama.resilience4j.BramaCircuitBreakerRegistry.LOG;
+import static brama.resilience4j.Logging.LOG;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import brama.client.Circuit;

@@ -1,6 +1,6 @@
 package brama.resilience4j;
 
-import static brama.resilience4j.BramaCircuitBreakerRegistry.LOG;
+import static brama.resilience4j.Logging.LOG;
 
 import io.github.resilience4j.circuitbreaker.CircuitBreaker.EventPublisher;
 import io.github.resilience4j.circuitbreaker.event.CircuitBreakerEvent;

@@ -3,7 +3,7 @@ package brama.resilience4j;
 import brama.client.Admission;
 import brama.client.Call;
 import brama.client.Circuit;
-import brama.resilience4j.Probes.Wait;
+import brama.resilience4j.Decision.Wait;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
 import java.time.Duration;
@@ -13,24 +13,6 @@ import org.jspecify.annotations.Nullable;
 
 /** Decides about the calls of a breaker. It never lets an event loop wait. */
 final class Gate {
-  /**
-   * The answer to a caller. It has a call if the client has admitted it. One with a {@code pending}
-   * wait is not final, and does not leave the gate.
-   */
-  record Decision(boolean admitted, @Nullable Call call, @Nullable Wait pending) {
-    static final Decision ADMITTED = new Decision(true, null);
-    static final Decision REJECTED = new Decision(false, null);
-
-    Decision(boolean admitted, @Nullable Call call) {
-      this(admitted, call, null);
-    }
-
-    /** Runs the guarded work, so that the calls inside it share its slot or its permit. */
-    <T extends @Nullable Object, E extends Throwable> T run(Circuit.Work<T, E> work) throws E {
-      return call == null ? work.call() : call.inside(work);
-    }
-  }
-
   private final Circuit circuit;
   private final Tracker tracker;
   private final Probes probes;

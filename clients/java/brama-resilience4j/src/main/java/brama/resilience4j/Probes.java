@@ -5,7 +5,7 @@ import static java.util.concurrent.TimeUnit.SECONDS;
 
 import brama.client.Call;
 import brama.client.internal.admission.Siblings;
-import brama.resilience4j.Gate.Decision;
+import brama.resilience4j.Decision.Wait;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -26,12 +26,9 @@ final class Probes {
   /** The cluster's default probe_timeout. A caller that throws an Error never ends its call. */
   private static final long LIFETIME = SECONDS.toNanos(30);
 
-  // These constants bound the wait of a sibling: "Siblings" in protocol.md.
+  // These constants bound the wait of a sibling: "Probes" in protocol.md.
   private static final long OVERDUE_AFTER = SECONDS.toNanos(30);
   private static final long LONGEST_WAIT = SECONDS.toNanos(120);
-
-  /** The wait of a sibling, which asks again after {@code end}. That completes under a lock. */
-  record Wait(long askedAt, CompletableFuture<Boolean> end) {}
 
   private static final class Probe {
     final long admitted;

@@ -9,7 +9,6 @@ import brama.client.Circuit;
 import brama.client.Mode;
 import brama.client.Subscription;
 import brama.client.internal.api.Pauses;
-import brama.resilience4j.Gate.Decision;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
 import io.github.resilience4j.circuitbreaker.event.CircuitBreakerOnCallNotPermittedEvent;

@@ -32,7 +32,7 @@ public final class Caller {
   final long timeout;
 
   /** The running call of the same circuit inside which this call is made, if there is one. */
-  final @Nullable Ticket outer;
+  final @Nullable CallState outer;
 
   /**
    * How much time the call has from {@link #askedAt} on, or 0 if it must not wait. This is a
@@ -65,7 +65,8 @@ public final class Caller {
   public RejectionKind cause = RejectionKind.OPEN;
   public String explanation = "";
 
-  public Caller(Handle handle, long askedAt, long deadline, long timeout, @Nullable Ticket outer) {
+  public Caller(
+      Handle handle, long askedAt, long deadline, long timeout, @Nullable CallState outer) {
     this.outer = outer;
     this.timeout = timeout;
     this.waitsSince = askedAt;

@@ -5,7 +5,6 @@ import static brama.client.internal.base.Clock.NEVER;
 import static brama.client.internal.base.Clock.SECOND;
 
 import brama.client.Admission;
-import brama.client.ClientBuilder.Unreachable;
 import brama.client.Mode;
 import brama.client.Rejection;
 import brama.client.State;
@@ -15,6 +14,7 @@ import brama.client.internal.admission.view.View;
 import brama.client.internal.admission.view.View.Admit;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
+import brama.client.internal.base.OfflineChoice;
 import java.util.concurrent.ThreadLocalRandom;
 import org.jspecify.annotations.Nullable;
 
@@ -60,12 +60,6 @@ import org.jspecify.annotations.Nullable;
 public final class Decide {
   /** A call that is rejected during a hold is told to retry after this time. */
   private static final long RETRY_SOON = 100 * MILLI;
-
-  /**
-   * A call is told to retry after this time if the client is set to reject all calls while it
-   * cannot reach the cluster.
-   */
-  static final long RETRY_OFFLINE = SECOND;
 
   /** A sibling without a deadline waits so long for its probe. */
   private static final long LONGEST_WAIT = 120 * SECOND;
@@ -233,7 +227,7 @@ public final class Decide {
     // Ask for a permit, unless the cluster has set a pause. A call that cannot wait asks too, so
     // that the next call can use the permit. A call whose wait is over has asked already.
     if (now >= gate.permits.askAt && (now < waitUntil || caller.change == null)) {
-      gate.context.uplink.acquire(gate);
+      gate.context.uplink.acquire(gate.name);
       if (now < waitUntil) {
         return await(gate, caller, waitUntil);
       }
@@ -286,18 +280,18 @@ public final class Decide {
     // If the offline breaker decides only because requests for permits get no answer, keep asking.
     // An answer hands the decision back to the cluster.
     if (now >= Math.max(gate.unansweredAt, gate.permits.askAt) && !gate.isOffline(now)) {
-      context.uplink.acquire(gate); // The call does not wait for the answer.
+      context.uplink.acquire(gate.name); // The call does not wait for the answer.
     }
-    Unreachable choice = offlineChoice(gate);
-    if (choice == Unreachable.REJECT) {
+    OfflineChoice choice = gate.offlineChoice();
+    if (choice == OfflineChoice.REJECT) {
       return reject(
           gate,
           caller,
           State.OPEN,
           "the cluster does not decide about this circuit now",
-          now + RETRY_OFFLINE,
+          now + GateState.RETRY_OFFLINE,
           now);
-    } else if (choice == Unreachable.ALLOW || breaker.state == State.CLOSED) {
+    } else if (choice == OfflineChoice.ALLOW || breaker.state == State.CLOSED) {
       return start(gate, caller, gate.origin(), now);
     } else if (breaker.state == State.OPEN) {
       return reject(gate, caller, State.OPEN, breaker.reason, breaker.retryAt, now);
@@ -325,34 +319,6 @@ public final class Decide {
   }
 
   /**
-   * Returns how calls are decided without the cluster: by the offline breaker, or by allowing or
-   * rejecting all. The program chooses that. But a suspended client always uses the breaker. So
-   * does one that is <i>alone</i>: it is closed, or is set to work without any cluster.
-   */
-  static Unreachable offlineChoice(Gate gate) {
-    GateContext context = gate.context;
-    return gate.suspended || context.status.isAlone()
-        ? Unreachable.LOCAL
-        : context.settings.onUnreachable;
-  }
-
-  /** Returns whether the circuit would now admit every call. */
-  static boolean admitsAll(Gate gate, long now) {
-    OfflineBreaker breaker = gate.breaker;
-    View view = gate.view;
-    if (breaker != null) {
-      Unreachable choice = offlineChoice(gate);
-      return choice == Unreachable.ALLOW
-          || (choice == Unreachable.LOCAL && breaker.state == State.CLOSED);
-    }
-    return gate.hold == null
-        && view.admit == Admit.ALL
-        && !view.limited
-        && !view.json.has("shedding")
-        && view.admittedShare(now) >= 1;
-  }
-
-  /**
    * Counts a call that an adapter, such as that for Resilience4j, has rejected without asking this
    * class. The log mentions the rejection only if the circuit itself rejects calls too.
    */
@@ -360,7 +326,7 @@ public final class Decide {
     long now = Clock.read();
     gate.recorder.countRejection();
     gate.readiness.onRejected(now, now);
-    if (!admitsAll(gate, now)) {
+    if (!gate.admitsAll(now)) {
       RejectionKind cause =
           cause(gate, gate.breaker == null ? gate.view.state : gate.breaker.state);
       gate.context.rejections.note(gate.rejections, cause, cause.explain(gate.view), now);

@@ -9,7 +9,6 @@ import brama.client.Snapshot;
 import brama.client.State;
 import brama.client.internal.admission.rejection.Advice;
 import brama.client.internal.admission.rejection.Backlog;
-import brama.client.internal.admission.rejection.RejectionLog;
 import brama.client.internal.admission.view.Origin;
 import brama.client.internal.admission.view.View;
 import brama.client.internal.admission.view.View.Admit;
@@ -71,82 +70,22 @@ import org.jspecify.annotations.Nullable;
  *   <li>standalone: the client is set to work without any cluster, as in tests.
  * </ul>
  */
-public final class Gate {
-
-  /**
-   * Says which origin a call has, by the time of its start. Calls from {@code since} on have {@code
-   * origin}, and earlier calls have {@code before}.
-   */
-  private record Era(Origin origin, long since, Origin before) {}
-
-  public final CircuitName name;
-  final GateContext context;
-
-  /** What the log has said about this circuit's rejections. */
-  final RejectionLog.Entry rejections;
-
+public final class Gate extends GateState {
   public final Lane lane = new Lane(this::refresh);
-
-  /** The running calls that must count as slow if they last too long. */
   public final RunningCalls running = new RunningCalls();
-
-  /** Counts the running calls of an adaptive circuit, and limits them in an overload. */
   public final Load load = new Load();
-
-  /** Creates the circuit in the cluster. */
-  public final Registration registration = new Registration(this);
-
-  /** Keeps a permit until a call takes it. */
-  public final Permits permits = new Permits(this);
-
-  /** Says when a call should retry that is rejected after the open period has ended. */
-  final Advice advice = new Advice();
-
-  /** Says when a call should retry that an adaptive circuit rejects in an overload or outage. */
-  final Backlog backlog = new Backlog();
-
-  /** Tracks the probes of this process, and the calls that wait for their end. */
   public final Probes probes = new Probes(this);
-
-  public final Recorder recorder = new Recorder(this);
-
-  /** The mode that nodes without a quorum have told. */
-  public final HeardMode heard = new HeardMode(this);
-
-  /** Remembers a recovery that the offline breaker has seen, to tell the cluster later. */
   public final OfflineCalls offlineCalls = new OfflineCalls(this);
-
-  /** Models the breaker that this process would have without Brama, to time offline probes. */
-  final OwnBreaker own = new OwnBreaker();
-
-  /** Tells a paused consumer of a queue when to try its next call. */
-  public final Readiness readiness = new Readiness(this);
+  public final Recorder recorder = new Recorder(this, lane, load, probes, offlineCalls);
+  public final Permits permits = new Permits(this, recorder, offlineCalls);
+  public final Registration registration = new Registration(this, this::setView);
+  public final HeardMode heard = new HeardMode(this, this::setView);
+  public final Readiness readiness = new Readiness(this, lane, probes, registration, heard);
+  final Advice advice = new Advice();
+  final Backlog backlog = new Backlog();
 
   /** The program's listeners. Each gets the circuit's description before and after a change. */
   public final List<BiConsumer<Snapshot, Snapshot>> listeners = new CopyOnWriteArrayList<>();
-
-  /** The part of the client that fetches this circuit's views. Null without a cluster. */
-  public volatile @Nullable ViewSource feed;
-
-  /**
-   * Whether the program has asked for this circuit, and so has had the chance to declare a policy.
-   */
-  public volatile boolean declared;
-
-  public volatile View view = new View(Json.EMPTY, Json.EMPTY, false, 0);
-
-  /** The node's instructions on which outcomes to report at once. */
-  public volatile Reporting report = Reporting.of(Json.EMPTY);
-
-  /** About when a call last succeeded. The real time can be a little later, never earlier. */
-  volatile long succeededAt = -NEVER;
-
-  /**
-   * When the last <i>stray</i> call has failed. That is a call of which an adapter tells only after
-   * its end, on a thread that runs no other call of this circuit. It may still have been made
-   * inside such a call, on another thread.
-   */
-  volatile long strayFailedAt = -NEVER;
 
   /**
    * Whether {@link #report} has come over a stream, a connection on which a node sends each new
@@ -154,31 +93,7 @@ public final class Gate {
    */
   public boolean streamed;
 
-  /**
-   * The node's fingerprint of the view. The client sends it back, so that a node can leave out a
-   * view that has not changed. Empty to ask for the whole view.
-   */
-  String tag = "";
-
-  /** The revision of the last view from a node with a quorum. */
-  long revision;
-
-  /** The offline breaker while that decides, and else null. */
-  public @Nullable OfflineBreaker breaker;
-
-  @Nullable Hold hold;
-
-  /** Whether the cluster has told this client to reject its own calls, because only they fail. */
-  boolean suspended;
-
-  /**
-   * When the offline breaker takes over because requests for permits get no answer, although views
-   * still arrive. {@code NEVER} while such requests are answered.
-   */
-  long unansweredAt = NEVER;
-
   private final ReentrantLock lock = new ReentrantLock();
-  private volatile Era era = new Era(Origin.NO_VIEW, -NEVER, Origin.NO_VIEW);
 
   /** The next time at which the gate changes without a call or a message. */
   private volatile long dueAt = NEVER;
@@ -192,9 +107,7 @@ public final class Gate {
   private @Nullable CompletableFuture<Boolean> nextChange;
 
   public Gate(GateContext context, CircuitName name) {
-    this.context = context;
-    this.name = name;
-    rejections = new RejectionLog.Entry(name);
+    super(context, name);
   }
 
   /**
@@ -258,25 +171,18 @@ public final class Gate {
     }
   }
 
-  /** Returns the origin of a call that is admitted now. */
-  public Origin origin() {
-    return era.origin;
-  }
-
-  /**
-   * Returns the origin of a call that began at this time. That is for adapters, which tell of a
-   * call only after its end.
-   */
-  public Origin originAt(long time) {
-    Era current = era;
-    return time >= current.since ? current.origin : current.before;
-  }
-
   /** Runs the program's hook {@code onCall}. The caller must not have the lock. */
   public void tell(Outcome outcome, long duration) {
     var hook = context.settings.onCall;
     if (hook != null) {
       context.log.run("onCall", () -> hook.onCall(name, outcome, Duration.ofNanos(duration)));
+    }
+  }
+
+  /** Notes that no node has a quorum. */
+  public void onNoQuorum() {
+    if (!heard.isFinal()) {
+      change(heard::onNoQuorum);
     }
   }
 
@@ -288,17 +194,6 @@ public final class Gate {
       nextChange = new CompletableFuture<>();
     }
     return nextChange;
-  }
-
-  /** Returns whether the client has no cluster, or has not reached it for too long. */
-  boolean isOffline(long now) {
-    ViewSource source = feed;
-    return source == null || now >= source.offlineAt();
-  }
-
-  /** Returns whether neither the cluster nor a mode decides about this circuit. */
-  boolean lacksCluster(long now) {
-    return (isOffline(now) || now >= unansweredAt || view.isMissing()) && now >= view.modeUntil;
   }
 
   /** Describes the circuit for the program, by the offline breaker if that decides. */
@@ -392,9 +287,7 @@ public final class Gate {
     if (isNew) {
       // Calls of the old generation must not count for a failure rate in the new one.
       recorder.forgetCalls();
-      // A call that began before now gets `TOTALS`, and so counts only in the statistics. But if
-      // the gate had no view then, the call gets `NO_VIEW`, and can still change the state.
-      era = new Era(origin, now, origin().generation() < 0 ? Origin.NO_VIEW : Origin.TOTALS);
+      beginEra(origin, now);
     }
     if (next.mode != view.mode && next.mode != Mode.NORMAL && !context.status.standalone) {
       context.log.write(
@@ -530,7 +423,7 @@ public final class Gate {
     }
     // The log says when the circuit admits all calls again. That can be at the end of a ramp, the
     // time in which a circuit that has closed admits a growing part of the calls.
-    if (rejections.rejects() && Decide.admitsAll(this, now)) {
+    if (rejections.rejects() && admitsAll(now)) {
       context.rejections.note(rejections, null, "", now);
     } else if (rejections.rejects() && view.rampUntil() > now) {
       next = Math.min(next, view.rampUntil()); // No view announces the end of a ramp.

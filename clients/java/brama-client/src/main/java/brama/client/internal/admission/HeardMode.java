@@ -5,6 +5,7 @@ import static brama.client.internal.base.Clock.NEVER;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
 import java.util.List;
+import java.util.function.ObjLongConsumer;
 
 /**
  * Remembers an operator's order for a circuit while the cluster has lost its majority. Needs the
@@ -37,7 +38,8 @@ import java.util.List;
  * <p>See "Modes without a quorum" in docs/internals/protocol.md.
  */
 public final class HeardMode {
-  private final Gate gate;
+  private final GateState gate;
+  private final ObjLongConsumer<Json> setView;
 
   /** The id of the cluster. It is empty until a node without a quorum has answered. */
   private String cluster = "";
@@ -56,8 +58,9 @@ public final class HeardMode {
   /** Whether each node has answered without a quorum, or has failed. */
   private volatile boolean isFinal;
 
-  HeardMode(Gate gate) {
+  HeardMode(GateState gate, ObjLongConsumer<Json> setView) {
     this.gate = gate;
+    this.setView = setView;
   }
 
   /**
@@ -82,15 +85,13 @@ public final class HeardMode {
     }
   }
 
-  /** Notes that no node has a quorum. This method takes the gate's lock itself. */
-  public void onNoQuorum() {
-    if (!isFinal) {
-      gate.change(
-          () -> {
-            isFinal = !cluster.isEmpty();
-            isDue |= isFinal;
-          });
-    }
+  boolean isFinal() {
+    return isFinal;
+  }
+
+  void onNoQuorum() {
+    isFinal = !cluster.isEmpty();
+    isDue |= isFinal;
   }
 
   /** Notes that a call's wait for a view has run out, so that the heard mode applies. */
@@ -123,9 +124,9 @@ public final class HeardMode {
     isDue = true;
     if (message.has("mode")
         && now < heardAt + Clock.millis(message.object("mode"), "remaining_ms", NEVER)) {
-      gate.setView(withModeOf(message), heardAt);
+      setView.accept(withModeOf(message), heardAt);
     } else if (now < gate.view.modeUntil) {
-      gate.setView(withModeOf(Json.of("admit", "all", "mode", Json.of("remaining_ms", 0))), now);
+      setView.accept(withModeOf(Json.of("admit", "all", "mode", Json.of("remaining_ms", 0))), now);
     }
   }
 

@@ -7,8 +7,6 @@ import brama.client.Outcome;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
 import brama.client.internal.outcome.Cause;
-import java.util.concurrent.atomic.AtomicLong;
-import java.util.concurrent.atomic.LongAdder;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -61,29 +59,6 @@ public final class Load {
    * duration of only the first 256 successes, and then of a random one in 256.
    */
   private static final int TIMED = 256;
-
-  /**
-   * The calls that began in one period.
-   *
-   * @param since when the cohort was begun
-   * @param running how many of its calls still run
-   * @param detached how many of those running calls are detached
-   */
-  record Cohort(long since, LongAdder running, AtomicLong detached) {
-    Cohort(long since) {
-      this(since, new LongAdder(), new AtomicLong());
-    }
-
-    /** Returns whether this is the marker for calls that have no slot of their own. */
-    boolean isShared() {
-      return since == Clock.NEVER;
-    }
-
-    /** Takes one detached call off the count. Returns false if there is none. */
-    boolean attach() {
-      return detached.getAndUpdate(count -> Math.max(count - 1, 0)) > 0;
-    }
-  }
 
   /**
    * The marker for a call that is made inside another call of the same circuit. It uses the slot of
@@ -171,7 +146,7 @@ public final class Load {
       young = new Cohort(now);
       rotatedAt = now - (now - rotatedAt) % period;
     }
-    return Math.max(young.running.sum() + old.running.sum(), 0);
+    return Math.max(young.running().sum() + old.running().sum(), 0);
   }
 
   /**
@@ -181,15 +156,15 @@ public final class Load {
    * @param limitOfCall the timeout of the call, or {@code NEVER}
    * @param outer the running call of the same circuit inside which this call is made, if any
    */
-  public void begin(Ticket ticket, long limitOfCall, @Nullable Ticket outer) {
-    if (ticket.gate.report.load()) {
+  public void begin(CallState ticket, long limitOfCall, @Nullable CallState outer) {
+    if (ticket.gate().report.load()) {
       // The outer call lends its slot only until the circuit's state changes, or until too many
       // calls inside it have failed.
       boolean isInner = outer != null && outer.sharesSlot();
       ticket.slotOwner = isInner ? outer : null;
       ticket.cohort = isInner ? SHARED_SLOT : young;
       if (!isInner) {
-        ticket.cohort.running.increment();
+        ticket.cohort.running().increment();
       }
       if (limitOfCall != Clock.NEVER && limitOfCall != timeout) {
         timeout = limitOfCall;
@@ -202,25 +177,24 @@ public final class Load {
    * slot. The start of a past call is computed from its duration, and is not exact. So if the
    * likely cohort has no detached call, this tries the other one.
    */
-  public Ticket resume(Ticket ticket) {
-    if (ticket.gate.report.load() && ticket.began >= old.since) {
-      Cohort likely = ticket.began >= young.since ? young : old;
-      Cohort other = ticket.began >= young.since ? old : young;
+  public void resume(CallState ticket) {
+    if (ticket.gate().report.load() && ticket.began >= old.since()) {
+      Cohort likely = ticket.began >= young.since() ? young : old;
+      Cohort other = ticket.began >= young.since() ? old : young;
       // `attach` takes one detached call from a cohort. If neither has one, the call frees no slot.
       ticket.cohort = likely.attach() ? likely : other.attach() ? other : null;
     }
-    return ticket;
   }
 
   /** Frees the slot of a call, and notes the duration of a success or a timeout. */
-  void end(Ticket ticket, Outcome outcome, @Nullable Cause failure) {
+  void end(CallState ticket, Outcome outcome, @Nullable Cause failure) {
     if (ticket.cohort != null && !ticket.cohort.isShared()) {
       // A slot is free again, so round the number of slots anew.
-      if (ticket.gate.view.limited) {
+      if (ticket.gate().view.limited) {
         rounding = current().nextDouble();
       }
-      ticket.cohort.running.decrement();
-    } else if (!ticket.gate.report.load()) {
+      ticket.cohort.running().decrement();
+    } else if (!ticket.gate().report.load()) {
       return; // The node does not ask for the load, so it needs no duration.
     }
     // A success that takes longer than the guessed timeout shows that the guess is wrong. So each

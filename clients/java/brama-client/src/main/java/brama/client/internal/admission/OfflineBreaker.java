@@ -38,7 +38,7 @@ public final class OfflineBreaker {
   public long retryAt = NEVER;
 
   /** The running probe. While it is set, no other call can be a probe. */
-  @Nullable Ticket probe;
+  @Nullable Object probe;
 
   /**
    * A marker that is replaced at each change of the state. A probe remembers it. So a probe that

@@ -34,7 +34,7 @@ import org.jspecify.annotations.Nullable;
  * <p>See "Report an offline probe" in docs/internals/protocol.md.
  */
 public final class OfflineCalls {
-  private final Gate gate;
+  private final GateState gate;
 
   // When the last successful probe began, and when the last failure ended.
   private long probeAt = NEVER;
@@ -46,7 +46,7 @@ public final class OfflineCalls {
   /** The generation that the item will name. It is 0 while no item is due. */
   private long generation;
 
-  OfflineCalls(Gate gate) {
+  OfflineCalls(GateState gate) {
     this.gate = gate;
   }
 
@@ -54,7 +54,7 @@ public final class OfflineCalls {
    * Notes a success, which the policy has not counted as a slow call. This must run before that
    * success closes the breaker, because it reads the breaker's state.
    */
-  void onSuccess(Ticket ticket, long now) {
+  void onSuccess(CallState ticket, long now) {
     OfflineBreaker breaker = gate.breaker;
     // The call is a probe if the breaker has admitted it as one. An adapter, such as that for
     // Resilience4j, can also probe by itself, and tell of the call only after its end, with its
@@ -91,7 +91,7 @@ public final class OfflineCalls {
       forget();
     } else if (generation == 0) {
       generation = view.generation;
-      gate.context.uplink.report(gate, false, false);
+      gate.context.uplink.report(gate.name, false, false);
     }
   }
 

@@ -62,11 +62,15 @@ public final class Permits {
   /** How long an unused permit is kept. Only tests change this. */
   public volatile long keepFor = KEEP_PERMIT;
 
-  private final Gate gate;
+  private final GateState gate;
+  private final Recorder recorder;
+  private final OfflineCalls offlineCalls;
   private @Nullable Permit permit;
 
-  Permits(Gate gate) {
+  Permits(GateState gate, Recorder recorder, OfflineCalls offlineCalls) {
     this.gate = gate;
+    this.recorder = recorder;
+    this.offlineCalls = offlineCalls;
   }
 
   /**
@@ -79,7 +83,7 @@ public final class Permits {
     returnOldPermit(NEVER);
     askAt = nextAskAt;
     gate.unansweredAt = NEVER;
-    gate.offlineCalls.onOnline();
+    offlineCalls.onOnline();
     permit = origin == null ? null : new Permit(origin, id, now + keepFor);
     returnOldPermit(now);
   }
@@ -99,7 +103,7 @@ public final class Permits {
   /** Gives the permit back if it has waited for a second, or if the generation has changed. */
   public void returnOldPermit(long now) {
     if (permit != null && (now >= permit.until || !permit.origin.equals(gate.origin()))) {
-      gate.recorder.returnPermit(permit.origin, permit.id);
+      recorder.returnPermit(permit.origin, permit.id);
       permit = null;
     }
   }

@@ -53,7 +53,7 @@ public final class Probes {
   static final long TIMEOUT = 30 * SECOND;
 
   private static final class Probe {
-    final Ticket ticket;
+    final CallState ticket;
 
     /**
      * Knows whether this probe's siblings wait, and whether a rejection is blamed for its
@@ -69,7 +69,7 @@ public final class Probes {
     /** Whether the report with the probe's outcome has been sent. */
     boolean sent;
 
-    Probe(Ticket ticket, Siblings.OfProbe siblings) {
+    Probe(CallState ticket, Siblings.OfProbe siblings) {
       this.ticket = ticket;
       this.siblings = siblings;
       keptUntil = ticket.began + TIMEOUT;
@@ -80,7 +80,7 @@ public final class Probes {
     }
   }
 
-  private final Gate gate;
+  private final GateState gate;
 
   /**
    * The probes that run, or whose report has no answer yet. All began in the current half-open
@@ -97,12 +97,12 @@ public final class Probes {
   /** Whether all calls pass while a probe runs. See {@link #widen}. */
   private volatile boolean wide;
 
-  Probes(Gate gate) {
+  Probes(GateState gate) {
     this.gate = gate;
   }
 
   /** Remembers a call that was admitted as a probe. */
-  void add(Ticket ticket, Caller caller) {
+  void add(CallState ticket, Caller caller) {
     var probe = new Probe(ticket, rule.onProbe(outage(), caller.hasWaitedForProbe));
     // The caller's timeout has run during the wait for the permit, and can cancel the probe that
     // much sooner. So that wait shortens the time in which a rejection is blamed.
@@ -173,7 +173,7 @@ public final class Probes {
   }
 
   /** Notes that a probe was cancelled. Returns whether the rejection of a sibling is blamed. */
-  boolean onCancelled(Ticket ticket, long now) {
+  boolean onCancelled(CallState ticket, long now) {
     for (Probe probe : current) {
       if (probe.ticket == ticket) {
         return probe.siblings.onProbeCancelled(now);
@@ -216,7 +216,7 @@ public final class Probes {
   }
 
   /** Notes the end of a probe. {@code reported} says whether the cluster gets a report of it. */
-  void onEnd(Ticket ticket, Outcome outcome, boolean reported, long now) {
+  void onEnd(CallState ticket, Outcome outcome, boolean reported, long now) {
     for (Probe probe : current) {
       if (probe.ticket != ticket) {
         continue;

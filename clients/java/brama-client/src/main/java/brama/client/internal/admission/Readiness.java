@@ -3,11 +3,11 @@ package brama.client.internal.admission;
 import static brama.client.internal.base.Clock.NEVER;
 import static brama.client.internal.base.Clock.SECOND;
 
-import brama.client.ClientBuilder.Unreachable;
 import brama.client.Mode;
 import brama.client.State;
 import brama.client.internal.admission.view.View;
 import brama.client.internal.admission.view.View.Admit;
+import brama.client.internal.base.OfflineChoice;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
@@ -102,7 +102,11 @@ public final class Readiness {
    */
   public final List<Runnable> listeners = new CopyOnWriteArrayList<>();
 
-  private final Gate gate;
+  private final GateState gate;
+  private final Lane lane;
+  private final Probes probes;
+  private final Registration registration;
+  private final HeardMode heard;
 
   /** The callbacks from {@link #watch}. Each wakes one consumer that sleeps through a pause. */
   private final Set<Runnable> waiters = new HashSet<>();
@@ -121,8 +125,12 @@ public final class Readiness {
   /** The stage at the time when the listeners were last told. */
   private Stage announced = Stage.READY;
 
-  Readiness(Gate gate) {
+  Readiness(GateState gate, Lane lane, Probes probes, Registration registration, HeardMode heard) {
     this.gate = gate;
+    this.lane = lane;
+    this.probes = probes;
+    this.registration = registration;
+    this.heard = heard;
   }
 
   /** Returns the nanoseconds until the circuit is ready, or 0. It changes nothing. */
@@ -162,7 +170,7 @@ public final class Readiness {
     View view = gate.view;
     if (readyIn(now) > 0) {
       return Stage.PAUSED;
-    } else if (gate.breaker != null || gate.lane.open != null) {
+    } else if (gate.breaker != null || lane.open != null) {
       return Stage.READY;
     }
     // The view of an open circuit admits `NONE`, and `down` marks a stop.
@@ -229,23 +237,21 @@ public final class Readiness {
     // exception is that a node without a majority can still tell a mode (`isAwaited`). No call
     // waits either if such a mode already decides (`endsWaits`).
     ViewSource feed = gate.feed;
-    if (feed == null
-        || (gate.isOffline(now) && !gate.heard.isAwaited(now))
-        || gate.heard.endsWaits(now)) {
+    if (feed == null || (gate.isOffline(now) && !heard.isAwaited(now)) || heard.endsWaits(now)) {
       return false;
     }
     // A view is missing while the cluster does not have the circuit. A call then waits for the
     // registration, which creates the circuit.
-    return gate.view.isMissing() ? gate.registration.wouldAwait(now) : now < feed.awaitUntil();
+    return gate.view.isMissing() ? registration.wouldAwait(now) : now < feed.awaitUntil();
   }
 
   private long pauseOf(OfflineBreaker breaker, long now) {
     // The program can choose to reject or allow all calls without the cluster, in place of the
     // breaker.
-    Unreachable choice = Decide.offlineChoice(gate);
-    if (choice == Unreachable.REJECT) {
-      return Decide.RETRY_OFFLINE;
-    } else if (choice == Unreachable.ALLOW || breaker.state == State.CLOSED) {
+    OfflineChoice choice = gate.offlineChoice();
+    if (choice == OfflineChoice.REJECT) {
+      return GateState.RETRY_OFFLINE;
+    } else if (choice == OfflineChoice.ALLOW || breaker.state == State.CLOSED) {
       return 0;
     }
     return breaker.state == State.OPEN ? restUntil(breaker.retryAt, now) : UNKNOWN;
@@ -269,6 +275,6 @@ public final class Readiness {
 
   private Cause currentCause() {
     View view = gate.view;
-    return new Cause(gate.probes.period(), view.admit, view.mode, view.down);
+    return new Cause(probes.period(), view.admit, view.mode, view.down);
   }
 }

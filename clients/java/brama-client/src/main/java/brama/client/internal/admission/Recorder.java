@@ -3,7 +3,6 @@ package brama.client.internal.admission;
 import static brama.client.internal.base.Clock.MILLI;
 import static brama.client.internal.base.Clock.NEVER;
 
-import brama.client.ClientBuilder.Unreachable;
 import brama.client.Outcome;
 import brama.client.State;
 import brama.client.internal.admission.items.Outcomes;
@@ -15,6 +14,7 @@ import brama.client.internal.admission.view.View;
 import brama.client.internal.admission.view.View.Reporting;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
+import brama.client.internal.base.OfflineChoice;
 import brama.client.internal.base.Settings;
 import brama.client.internal.outcome.Cause;
 import java.util.HashMap;
@@ -116,7 +116,11 @@ public final class Recorder {
    */
   long alarmAt = NEVER;
 
-  private final Gate gate;
+  private final GateState gate;
+  private final Lane lane;
+  private final Load load;
+  private final Probes probes;
+  private final OfflineCalls offlineCalls;
 
   /** The recent calls and failures of this process, which decide about an alarm. */
   private final RateWindow ownRate = new RateWindow();
@@ -133,8 +137,12 @@ public final class Recorder {
   /** When a successful probe last closed the offline breaker. */
   private long recoveredAt = -NEVER;
 
-  Recorder(Gate gate) {
+  Recorder(GateState gate, Lane lane, Load load, Probes probes, OfflineCalls offlineCalls) {
     this.gate = gate;
+    this.lane = lane;
+    this.load = load;
+    this.probes = probes;
+    this.offlineCalls = offlineCalls;
   }
 
   /** Returns the length of the longest run. */
@@ -168,7 +176,7 @@ public final class Recorder {
 
   /** Counts the successes that took the lane. None of them was sampled. */
   void countLane() {
-    long count = gate.lane.take();
+    long count = lane.take();
     if (count > 0) {
       // The lane keeps no times, so date the successes at the last tick of the client's timer. The
       // present time would make successes from before a long stall look new.
@@ -176,8 +184,8 @@ public final class Recorder {
       outcomes.expire(oldBefore(time));
       // `offlineCalls` counts successes after an offline probe, to tell the cluster of the
       // recovery.
-      gate.offlineCalls.addSuccesses(count);
-      countResult(new Calls(gate.lane.origin, "", false, count), null, 1, time);
+      offlineCalls.addSuccesses(count);
+      countResult(new Calls(lane.origin, "", false, count), null, 1, time);
     }
   }
 
@@ -198,7 +206,7 @@ public final class Recorder {
    * Counts a running call as <i>slow</i>, because it has run for longer than the policy allows. It
    * does nothing if the call has ended, or was counted as slow before.
    */
-  public void onSlow(Ticket ticket, long now) {
+  public void onSlow(CallState ticket, long now) {
     if (!(ticket.probe && wasInterrupted(ticket)) && ticket.becomeSlow()) {
       countSlow(ticket, now);
     }
@@ -214,7 +222,7 @@ public final class Recorder {
    *     sample
    */
   public Outcome end(
-      Ticket ticket,
+      CallState ticket,
       boolean countedSlow,
       Outcome outcome,
       @Nullable Cause failure,
@@ -223,7 +231,7 @@ public final class Recorder {
     if (ticket.probe) {
       // Other calls can be waiting for this probe. If its end is reported, they wait for the answer
       // too.
-      gate.probes.onEnd(ticket, outcome, !ticket.permit.isEmpty() && !countedSlow, now);
+      probes.onEnd(ticket, outcome, !ticket.permit.isEmpty() && !countedSlow, now);
     }
     // A probe is spoilt if the process had a long stall while it ran. It is then ignored.
     boolean spoilt = ticket.probe && wasInterrupted(ticket);
@@ -253,9 +261,9 @@ public final class Recorder {
     if (failure != null) {
       ticket.onFailed(now);
       gate.rejections.onFailure(failure, now);
-      gate.offlineCalls.onFailure(now);
+      offlineCalls.onFailure(now);
     } else if (!wasSlow) {
-      gate.offlineCalls.onSuccess(ticket, now);
+      offlineCalls.onSuccess(ticket, now);
     }
     // A permit gets only one outcome. For a slow probe, that was "slow".
     if (!wasSlow || ticket.permit.isEmpty()) {
@@ -300,12 +308,12 @@ public final class Recorder {
     if (gate.hold != null) {
       gate.hold.sent = true;
     }
-    gate.probes.onSent();
+    probes.onSent();
     List<Taken> items = outcomes.take(gate.report, gate.view.generation, regular);
     double share = Math.max(Math.min(gate.report.share(), gate.context.pace.maxShare), 0);
-    Json load = gate.report.load() ? gate.load.state(share, now) : null;
-    items.forEach(taken -> taken.item().put("load", load));
-    gate.offlineCalls.addTo(items);
+    Json state = gate.report.load() ? load.state(share, now) : null;
+    items.forEach(taken -> taken.item().put("load", state));
+    offlineCalls.addTo(items);
     return items;
   }
 
@@ -329,7 +337,7 @@ public final class Recorder {
   /**
    * Describes a call for counting. After a long stall, a call without a permit gets generation 0.
    */
-  private Calls callOf(Ticket ticket, boolean wasSlow) {
+  private Calls callOf(CallState ticket, boolean wasSlow) {
     boolean old = ticket.permit.isEmpty() && wasInterrupted(ticket);
     return new Calls(old ? Origin.TOTALS : ticket.origin, ticket.permit, wasSlow, 1);
   }
@@ -339,7 +347,7 @@ public final class Recorder {
    * call says nothing about the dependency. A <i>standalone</i> client, which is set to work
    * without any cluster, does not apply this rule.
    */
-  private boolean wasInterrupted(Ticket ticket) {
+  private boolean wasInterrupted(CallState ticket) {
     return !gate.context.status.standalone && ticket.began < gate.context.stalls.resumedAt;
   }
 
@@ -348,7 +356,7 @@ public final class Recorder {
    * also ignored if the wait for admission took over a tenth of the whole time, or the lost time
    * over half.
    */
-  private boolean ignores(Ticket ticket, Cause failure, long now) {
+  private boolean ignores(CallState ticket, Cause failure, long now) {
     if (gate.view.ignores(failure.errorClass())) {
       return true;
     } else if (!failure.isTimeout()) {
@@ -360,7 +368,7 @@ public final class Recorder {
         || (lost >= LEAST_LOST_TIME && lost > whole / 2);
   }
 
-  private void countSlow(Ticket ticket, long now) {
+  private void countSlow(CallState ticket, long now) {
     outcomes.expire(oldBefore(now));
     record(callOf(ticket, false), Kind.SLOW, null, now);
     if (gate.report.slowCalls()) {
@@ -467,7 +475,7 @@ public final class Recorder {
       item.sampled.add(
           Kind.FAILURES, (now - run.began) / limit <= gate.report.burst() ? run.unsampled : 0, "");
       hurry(false, false);
-      if (settings.onUnreachable == Unreachable.ALLOW) {
+      if (settings.onUnreachable == OfflineChoice.ALLOW) {
         runs.clear();
       } else {
         gate.hold = new Hold(now + settings.acquireTimeout, failure.reason());
@@ -546,7 +554,7 @@ public final class Recorder {
     int request = 1 << ((canWait ? 1 : 0) + (regular ? 2 : 0));
     if ((requests & request) == 0 && !gate.context.status.isAlone()) {
       requests |= request;
-      gate.context.uplink.report(gate, canWait, regular);
+      gate.context.uplink.report(gate.name, canWait, regular);
     }
   }
 }

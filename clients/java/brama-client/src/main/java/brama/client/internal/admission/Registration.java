@@ -10,6 +10,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.function.ObjLongConsumer;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -72,7 +73,8 @@ public final class Registration {
   private static final String ONLY_THE_FIRST =
       " keeps the policy that this process declared first. The next process that starts can change it";
 
-  private final Gate gate;
+  private final GateState gate;
+  private final ObjLongConsumer<Json> setView;
 
   /** The kinds of notes that have been logged. */
   private final Set<String> noted = new HashSet<>();
@@ -115,8 +117,9 @@ public final class Registration {
   /** Whether the previous view said that the circuit is missing. */
   private boolean wasMissing;
 
-  Registration(Gate gate) {
+  Registration(GateState gate, ObjLongConsumer<Json> setView) {
     this.gate = gate;
+    this.setView = setView;
   }
 
   Json policy() {
@@ -150,13 +153,13 @@ public final class Registration {
       // While the circuit is missing, the client takes its rules from the declared policy. So read
       // the same view again with the new policy.
       if (gate.view.isMissing()) {
-        gate.setView(gate.view.json, gate.view.receivedAt);
+        setView.accept(gate.view.json, gate.view.receivedAt);
       }
       if (context.status.standalone) {
         warnOfIgnoredOptions();
       } else if (!unregistered) {
         // `uplink` sends the registration in the background.
-        context.uplink.register(gate);
+        context.uplink.register(gate.name);
       }
     }
     // The client has never seen the circuit exist, so register it, and let calls wait for the
@@ -185,7 +188,7 @@ public final class Registration {
   private void request(long now) {
     if (canRequest(now)) {
       awaitUntil = NEVER;
-      gate.context.uplink.register(gate);
+      gate.context.uplink.register(gate.name);
     }
   }
 
@@ -230,7 +233,7 @@ public final class Registration {
     // The circuit exists again, but an older process may have registered it with an older policy.
     // So send the policy of this process again.
     if (wasMissing && !missing && follows && !hasFollowed) {
-      gate.context.uplink.register(gate);
+      gate.context.uplink.register(gate.name);
     }
     wasMissing = missing;
     // A view can arrive before the program has made a handle. Register only after that, or the
@@ -270,7 +273,7 @@ public final class Registration {
     hasFollowed = false;
     firstFollowed = null;
     if (follows) {
-      gate.context.uplink.register(gate);
+      gate.context.uplink.register(gate.name);
     }
   }
 

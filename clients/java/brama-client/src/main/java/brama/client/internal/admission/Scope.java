@@ -35,7 +35,7 @@ public final class Scope {
   /** The innermost scope around the code of a thread, and of the threads that it starts. */
   private static final ThreadLocal<@Nullable Scope> CURRENT = new InheritableThreadLocal<>();
 
-  private final Ticket ticket;
+  private final CallState ticket;
   private final @Nullable Scope around;
   private final Thread thread = Thread.currentThread();
 
@@ -46,14 +46,14 @@ public final class Scope {
    */
   private int detached;
 
-  private Scope(Ticket ticket, @Nullable Scope around) {
+  private Scope(CallState ticket, @Nullable Scope around) {
     this.ticket = ticket;
     this.around = around;
   }
 
   /** Runs {@code work} in a new scope of the ticket's call. */
   static <T extends @Nullable Object, E extends Throwable> T run(
-      Ticket ticket, Circuit.Work<T, E> work) throws E {
+      CallState ticket, Circuit.Work<T, E> work) throws E {
     Scope before = CURRENT.get();
     Scope around = before;
     while (around != null && !around.isOpen()) {
@@ -67,18 +67,18 @@ public final class Scope {
     }
   }
 
-  public static boolean isInsideCall(Gate gate) {
+  public static boolean isInsideCall(GateState gate) {
     return find(gate) != null;
   }
 
   /** Returns the innermost call of the gate's circuit that surrounds the current code, or null. */
-  public static @Nullable Ticket outerCall(Gate gate) {
+  public static @Nullable CallState outerCall(GateState gate) {
     Scope scope = find(gate);
     return scope == null ? null : scope.ticket;
   }
 
   /** Returns whether the current code runs inside a probe, or inside an overdue sibling. */
-  static boolean isInsideProbe(Gate gate) {
+  static boolean isInsideProbe(GateState gate) {
     Scope scope = find(gate);
     return scope != null
         && (scope.ticket.probe || scope.ticket.overdue)
@@ -90,24 +90,24 @@ public final class Scope {
    * that: it detaches its call, and only then subscribes to the work, on the same thread. The inner
    * calls begin with that subscription.
    */
-  static void onDetach(Ticket ticket) {
-    Scope scope = find(ticket.gate);
+  static void onDetach(CallState ticket) {
+    Scope scope = find(ticket.gate());
     if (scope != null && scope.isOwn() && (scope.ticket.equals(ticket) || scope.detached > 0)) {
       scope.detached++;
     }
   }
 
   /** Notes that this thread reports the end of a call, which can be one that it has detached. */
-  public static void onPastCall(Gate gate) {
+  public static void onPastCall(GateState gate) {
     Scope scope = find(gate);
     if (scope != null && scope.isOwn() && scope.detached > 0) {
       scope.detached--;
     }
   }
 
-  private static @Nullable Scope find(Gate gate) {
+  private static @Nullable Scope find(GateState gate) {
     Scope scope = CURRENT.get();
-    while (scope != null && !(scope.ticket.gate == gate && scope.isOpen())) {
+    while (scope != null && !(scope.ticket.gate() == gate && scope.isOpen())) {
       scope = scope.around;
     }
     return scope;

@@ -16,7 +16,6 @@ import brama.client.internal.outcome.FailureKind;
 import brama.client.internal.outcome.Results;
 import java.time.Duration;
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.concurrent.atomic.AtomicIntegerFieldUpdater;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -57,138 +56,21 @@ import org.jspecify.annotations.Nullable;
  *   <li>stall: a time in which this process did not run, as in a long garbage collection.
  * </ul>
  */
-public final class Ticket implements Call {
-  // The values of `phase`. SLOW is a call that still runs, and has been counted as slow.
-  private static final int RUNNING = 0;
-  private static final int SLOW = 1;
-  private static final int ENDED = 2;
-
-  /** After so many failed inner calls, a call no longer shares its slot. */
-  private static final int MAX_INNER_FAILURES = 3;
-
-  private static final AtomicIntegerFieldUpdater<Ticket> PHASE =
-      AtomicIntegerFieldUpdater.newUpdater(Ticket.class, "phase");
-
-  final Gate gate;
-  final Origin origin;
-  public final long began;
-
-  /** The duration after which the call is slow, or 0 if the policy counts no slow calls. */
-  public final long slow;
-
-  // `Decide` sets the next fields before the program gets the ticket. `permit` is the id of the
-  // call's permit, or "" without one.
-  public String permit = "";
-  public boolean probe;
-
-  /**
-   * Whether the call was admitted as an overdue sibling. Its inner calls then pass too. Their
-   * rejection would make this call fail, and the program would then cancel the probe beside it.
-   */
-  boolean overdue;
-
-  /** How long the call has waited for its admission. */
-  long waited;
-
-  /** The counter in which the call counts as running, or null. */
-  Load.@Nullable Cohort cohort;
-
-  /** The outer call whose slot this call shares. */
-  public @Nullable Ticket slotOwner;
-
-  /**
-   * Whether this is a past call whose end was told on a thread that runs no call of this circuit.
-   * It may still be an inner call whose outer call runs on another thread.
-   */
-  public boolean isStray;
-
-  // Only probes use the next fields. `period` is a marker of the half-open period in which the
-  // probe began, and `acquirer` is the thread that has begun the probe.
-  @Nullable Object period;
-  public volatile @Nullable Thread acquirer;
-
-  /** Whether the thread that has begun this probe has thrown a rejection of the same circuit. */
-  volatile boolean sawRejection;
-
-  public boolean cancelled;
-
-  /**
-   * Where {@link RunningCalls} stores this call, to see when it becomes slow. The type is short
-   * because an int would enlarge each ticket.
-   */
-  short cell = RunningCalls.NONE;
+public final class Ticket extends CallState implements Call {
+  private final Gate gate;
 
   /** Has the program's rules for which errors and results count as failures. */
   private final Handle handle;
 
-  /** The duration that the program has stated with {@link #took}, or -1. */
-  private long stated = -1;
-
-  private volatile int phase;
-
-  /**
-   * How many inner calls have failed. Writing needs the gate's lock. A call on the lane reads this
-   * without the lock, and can get an old count. That is harmless, because the lane is open only
-   * while all calls pass.
-   */
-  private byte innerFailures;
-
   public Ticket(Gate gate, Handle handle, Origin origin, long began, long slow) {
+    super(origin, began, slow);
     this.gate = gate;
     this.handle = handle;
-    this.origin = origin;
-    this.began = began;
-    this.slow = slow;
   }
 
-  public boolean isRunning() {
-    return phase != ENDED;
-  }
-
-  private boolean hasOwnSlot() {
-    return cohort != null && !cohort.isShared();
-  }
-
-  /**
-   * Returns whether an inner call may use this call's slot, and so pass without a check. Otherwise
-   * an outer call could take the only slot, and then fail for lack of a second one.
-   *
-   * <p>But an outer call can last for hours, and must not turn the guard off for so long. So the
-   * sharing ends when the generation changes, or after 3 failed inner calls. During a stop, one
-   * failure ends it, even that of a call that only may be an inner one ({@link #isStray}). A probe
-   * always shares its slot.
-   */
-  boolean sharesSlot() {
-    // `down` marks a stop.
-    boolean works =
-        gate.view.down
-            ? innerFailures == 0 && gate.strayFailedAt < began
-            : innerFailures < MAX_INNER_FAILURES;
-    return probe || (works && origin.equals(gate.origin()));
-  }
-
-  /** Tells this call's failure to the call around it. Needs the gate's lock. */
-  void onFailed(long now) {
-    if (slotOwner != null && slotOwner.innerFailures < MAX_INNER_FAILURES) {
-      slotOwner.innerFailures++;
-    } else if (isStray) {
-      gate.strayFailedAt = now;
-    }
-  }
-
-  boolean hasStatedDuration() {
-    return stated >= 0;
-  }
-
-  long duration(long now) {
-    return stated >= 0 ? stated : Math.max(now - began, 0);
-  }
-
-  /** Returns whether the call is slow, without the time that the process has stalled. */
-  boolean isSlow(long now) {
-    return slow > 0
-        && duration(now) >= slow
-        && duration(now) - gate.context.stalls.stalledSince(began) >= slow;
+  @Override
+  GateState gate() {
+    return gate;
   }
 
   /**
@@ -198,11 +80,6 @@ public final class Ticket implements Call {
    */
   private FailureKind kindOf(Throwable error) {
     return FailureKind.of(error, gate.succeededAt > began);
-  }
-
-  /** Marks the call as slow. Returns false if it has ended, or was slow already. */
-  boolean becomeSlow() {
-    return PHASE.compareAndSet(this, RUNNING, SLOW);
   }
 
   @Override
@@ -303,7 +180,7 @@ public final class Ticket implements Call {
     if (probe) {
       cancelled = true;
       ignore();
-    } else if (PHASE.getAndSet(this, ENDED) != ENDED) {
+    } else if (becomeEnded() != ENDED) {
       gate.running.remove(this);
       gate.load.end(this, Outcome.IGNORED, null);
     }
@@ -392,7 +269,7 @@ public final class Ticket implements Call {
    * counted, or null if the call had already ended.
    */
   public @Nullable Outcome count(Outcome outcome, @Nullable Cause failure) {
-    int was = PHASE.getAndSet(this, ENDED);
+    int was = becomeEnded();
     if (was == ENDED) {
       return null;
     }

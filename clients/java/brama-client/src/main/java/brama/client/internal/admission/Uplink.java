@@ -1,5 +1,7 @@
 package brama.client.internal.admission;
 
+import brama.client.CircuitName;
+
 /**
  * What a gate needs from the part of the client that talks to the cluster, the <i>session</i>. No
  * method waits, or takes the lock of a gate.
@@ -29,16 +31,16 @@ public interface Uplink {
    * @param regular whether the report counts as a regular one. The cluster computes failure rates
    *     only from regular reports, because the others have more than their part of the failures
    */
-  void report(Gate gate, boolean canWait, boolean regular);
+  void report(CircuitName circuit, boolean canWait, boolean regular);
 
   /** Makes the next regular report due within this time. */
   void reportWithin(long limit);
 
   /** Asks the cluster to create the circuit if it is missing, and sends its declared policy. */
-  void register(Gate gate);
+  void register(CircuitName circuit);
 
   /** Asks for the permit of a probe. {@link Permits} gets the answer. */
-  void acquire(Gate gate);
+  void acquire(CircuitName circuit);
 
   /** Returns whether the latest attempt on each node has failed, so that waiting is in vain. */
   boolean isUnreachable();

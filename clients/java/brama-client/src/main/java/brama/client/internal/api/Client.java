@@ -18,6 +18,7 @@ import brama.client.internal.session.Gates;
 import java.time.Duration;
 import java.util.function.Consumer;
 import java.util.function.Function;
+import org.jspecify.annotations.Nullable;
 
 /** Makes the handles of a client's circuits, and passes all else to its runtime. */
 public final class Client implements BramaClient {
@@ -27,8 +28,8 @@ public final class Client implements BramaClient {
   }
 
   public final ClientRuntime runtime;
-  final Commands commands;
 
+  private final Commands commands;
   private final Builders builders;
   private final Unseen unseen;
 
@@ -55,7 +56,11 @@ public final class Client implements BramaClient {
     if (!gate.declared || !options.declaration().isEmpty()) {
       gate.change(() -> gate.registration.declare(options.declaration(), Clock.read()));
     }
-    return new Guard(this, gate, new Handle(classifier(options.rules()), use), options.timeout());
+    return guardOf(gate, new Handle(classifier(options.rules()), use), options.timeout());
+  }
+
+  public Guard guardOf(Gate gate, Handle handle, @Nullable Duration timeout) {
+    return new Guard(runtime, commands, gate, handle, timeout);
   }
 
   public Classifier classifier(Classifier.Rules rules) {

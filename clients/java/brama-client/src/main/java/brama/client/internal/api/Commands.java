@@ -226,7 +226,7 @@ final class Commands {
         };
     // Nothing can end the lookup of a name, so the timer keeps the limit then.
     Runnable cancel = runtime.threads.after(timeout + Stalls.TICK, () -> callers.execute(expire));
-    Guard.whenDone(result, (value, error) -> cancel.run());
+    Stages.whenDone(result, (value, error) -> cancel.run());
     try {
       runtime.threads.commands.execute(
           () -> {

@@ -1,5 +1,6 @@
 package brama.client.internal.api;
 
+import static brama.client.internal.api.Stages.whenDone;
 import static brama.client.internal.base.Clock.MILLI;
 import static brama.client.internal.base.Clock.NEVER;
 import static java.util.Objects.requireNonNull;
@@ -16,6 +17,7 @@ import brama.client.Snapshot;
 import brama.client.State;
 import brama.client.Status;
 import brama.client.Subscription;
+import brama.client.internal.admission.CallState;
 import brama.client.internal.admission.Caller;
 import brama.client.internal.admission.Decide;
 import brama.client.internal.admission.Gate;
@@ -38,16 +40,21 @@ import org.jspecify.annotations.Nullable;
 
 /** A handle of a circuit: runs the program's calls through its gate. */
 public final class Guard implements Circuit {
-  private final Client client;
+  private final Commands commands;
   private final Gate gate;
   private final ClientRuntime runtime;
   private final Handle handle;
   private final long timeout;
 
-  public Guard(Client client, Gate gate, Handle handle, @Nullable Duration timeout) {
-    this.client = client;
+  Guard(
+      ClientRuntime runtime,
+      Commands commands,
+      Gate gate,
+      Handle handle,
+      @Nullable Duration timeout) {
+    this.commands = commands;
     this.gate = gate;
-    this.runtime = client.runtime;
+    this.runtime = runtime;
     this.handle = handle;
     this.timeout = timeout == null ? NEVER : Checks.nanos(timeout);
   }
@@ -59,7 +66,7 @@ public final class Guard implements Circuit {
 
   @Override
   public Circuit withTimeout(Duration limit) {
-    return new Guard(client, gate, handle, Checks.positive("timeout", limit));
+    return new Guard(runtime, commands, gate, handle, Checks.positive("timeout", limit));
   }
 
   @Override
@@ -195,17 +202,6 @@ public final class Guard implements Circuit {
     }
   }
 
-  @SuppressWarnings("FutureReturnValueIgnored") // The actions throw nothing.
-  static <T extends @Nullable Object> void whenDone(
-      CompletionStage<T> stage, BiConsumer<T, @Nullable Throwable> action) {
-    // Unlike `whenComplete`, this makes no CompletionException with a stack trace.
-    stage.handle(
-        (value, error) -> {
-          action.accept(value, error);
-          return true;
-        });
-  }
-
   @Override
   public Call acquire() {
     long now = runtime.stalls.now();
@@ -248,7 +244,7 @@ public final class Guard implements Circuit {
     return new Caller(handle, now, deadline, timeout, outer());
   }
 
-  private @Nullable Ticket outer() {
+  private @Nullable CallState outer() {
     return gate.report.load() ? Scope.outerCall(gate) : null;
   }
 
@@ -340,7 +336,8 @@ public final class Guard implements Circuit {
       ticket.slotOwner = Scope.outerCall(gate);
       Scope.onPastCall(gate);
     }
-    return gate.load.resume(ticket).took(duration);
+    gate.load.resume(ticket);
+    return ticket.took(duration);
   }
 
   @Override
@@ -421,35 +418,35 @@ public final class Guard implements Circuit {
 
   @Override
   public CompletableFuture<Snapshot> register() {
-    return client.commands.register(gate);
+    return commands.register(gate);
   }
 
   @Override
   public CompletableFuture<Status> status() {
-    return client.commands.status(gate);
+    return commands.status(gate);
   }
 
   @Override
   public CompletableFuture<Snapshot> open(@Nullable String reason, @Nullable Duration expiry) {
     Json time = expiry == null ? null : Json.of("ms", millis("expiry", expiry));
-    return client.commands.change(gate, "open", Json.of("reason", reason, "expiry", time));
+    return commands.change(gate, "open", Json.of("reason", reason, "expiry", time));
   }
 
   @Override
   public CompletableFuture<Snapshot> close(@Nullable String reason) {
-    return client.commands.change(gate, "close", Json.of("reason", reason));
+    return commands.change(gate, "close", Json.of("reason", reason));
   }
 
   @Override
   public CompletableFuture<Snapshot> reset() {
-    return client.commands.change(gate, "reset", Json.of());
+    return commands.change(gate, "reset", Json.of());
   }
 
   @Override
   public CompletableFuture<Snapshot> setMode(
       Mode mode, @Nullable String reason, @Nullable Duration duration) {
     Long time = duration == null ? null : millis("duration", duration);
-    return client.commands.change(
+    return commands.change(
         gate, "mode", Json.of("mode", Json.nameOf(mode), "reason", reason, "duration_ms", time));
   }
 

@@ -46,7 +46,7 @@ final class ReadyWait {
   /** Is {@link #await} without blocking. The wait ends with its future, whoever ends that. */
   CompletableFuture<Boolean> start() {
     var round = new Rounds();
-    Guard.whenDone(round.result, (ready, error) -> round.woken.complete(true));
+    Stages.whenDone(round.result, (ready, error) -> round.woken.complete(true));
     round.ask();
     return round.result;
   }
@@ -72,7 +72,7 @@ final class ReadyWait {
       }
       Runnable cancel = runtime.threads.after(Math.min(pause, deadline - now), wake);
       // The gate's lock can be held here, so another thread asks again.
-      Guard.whenDone(
+      Stages.whenDone(
           current,
           (value, error) -> {
             cancel.run();

@@ -1,7 +1,5 @@
 package brama.client.internal.base;
 
-import brama.client.ClientBuilder.CallListener;
-import brama.client.ClientBuilder.Unreachable;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
@@ -30,8 +28,8 @@ public final class ClientOptions {
   public boolean followDeployment;
   public Duration reportInterval = Duration.ofSeconds(1);
   public Duration unreachableAfter = Duration.ofSeconds(3);
-  public Unreachable onUnreachable = Unreachable.LOCAL;
+  public OfflineChoice onUnreachable = OfflineChoice.LOCAL;
   public boolean flushAtExit = true;
-  public @Nullable CallListener onCall;
+  public @Nullable CallHook onCall;
   public Consumer<Boolean> onConnectivity = online -> {};
 }

@@ -4,11 +4,9 @@ import static brama.client.internal.base.Clock.NEVER;
 import static brama.client.internal.base.Clock.SECOND;
 
 import java.lang.System.Logger.Level;
-import java.util.HexFormat;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Supplier;
-import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /** Writes to the {@link System.Logger} {@code brama}, which can block, in the background. */
@@ -17,9 +15,6 @@ public final class Log {
 
   /** Subjects can have the names of circuits, of which a program can use any number. */
   private static final int MAX_SUBJECTS = 10_000;
-
-  private static final Pattern UNSAFE =
-      Pattern.compile("[\\p{Cc}\\x{61c}\\x{200e}\\x{200f}\\x{2028}-\\x{202e}\\x{2066}-\\x{2069}]");
 
   private final Map<String, Long> quietUntil = new ConcurrentHashMap<>();
   private final Threads threads;
@@ -31,14 +26,7 @@ public final class Log {
   }
 
   private static void now(Level level, String text) {
-    System.getLogger("brama").log(level, escape(text));
-  }
-
-  /** Escapes the characters that can forge a line of a log, or reverse its text. */
-  public static String escape(String text) {
-    return UNSAFE
-        .matcher(text)
-        .replaceAll(found -> "\\\\u" + HexFormat.of().toHexDigits(found.group().charAt(0)));
+    System.getLogger("brama").log(level, LogText.escape(text));
   }
 
   public void write(Level level, String text) {

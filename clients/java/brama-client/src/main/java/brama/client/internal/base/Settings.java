@@ -4,8 +4,6 @@ import static brama.client.internal.base.Clock.MILLI;
 import static brama.client.internal.base.Clock.SECOND;
 import static java.util.Objects.requireNonNullElse;
 
-import brama.client.ClientBuilder.CallListener;
-import brama.client.ClientBuilder.Unreachable;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -53,12 +51,12 @@ public final class Settings {
   public final long acquireTimeout;
   public final long reportInterval;
   public final long unreachableAfter;
-  public final Unreachable onUnreachable;
+  public final OfflineChoice onUnreachable;
   public final boolean typeOnlyReasons;
   public final boolean followDeployment;
   public final boolean flushAtExit;
   public final boolean warnUnseen;
-  public final @Nullable CallListener onCall;
+  public final @Nullable CallHook onCall;
   public final Consumer<Boolean> onConnectivity;
 
   public final FailureRules failureRules;

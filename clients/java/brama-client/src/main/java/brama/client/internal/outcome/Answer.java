@@ -140,7 +140,7 @@ final class Answer {
     return (name.equals("reason") || name.equals("error"))
         && holder instanceof Throwable error
         && (Throwables.messageOf(error).equals(text)
-            || ChainLink.typesOf(error).contains(WITH_FREE_REASON));
+            || ErrorTypes.of(error).contains(WITH_FREE_REASON));
   }
 
   @Nullable Duration retryAfter() {

@@ -5,7 +5,6 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.function.Predicate;
-import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -15,25 +14,6 @@ import org.jspecify.annotations.Nullable;
 final class ChainLink {
   private static final int MAX_CODES = 4;
   private static final int MAX_TYPES = 16;
-
-  /**
-   * The types that a report names. Of the JDK's types, only those of JDBC say something about a
-   * request.
-   */
-  private static final Pattern REPORTED_TYPE =
-      Pattern.compile("(?!java\\.(?!sql\\.)|javax\\.net\\.|jdk\\.|sun\\.)[\\w.$]{1,128}");
-
-  private static final ClassValue<List<String>> TYPES =
-      new ClassValue<>() {
-        @Override
-        protected List<String> computeValue(Class<?> type) {
-          var names = new ArrayList<String>();
-          for (Class<?> each = type; each != null; each = each.getSuperclass()) {
-            names.add(each.getName());
-          }
-          return names.stream().filter(REPORTED_TYPE.asMatchPredicate()).toList();
-        }
-      };
 
   private final Throwable error;
   private final @Nullable ChainLink outer;
@@ -55,11 +35,6 @@ final class ChainLink {
     retryAfter = answer == null ? null : answer.retryAfter();
     addNew(codes, Databases.codesOf(error), MAX_CODES);
     addNew(codes, answer == null ? List.of() : answer.codes(), MAX_CODES);
-  }
-
-  /** Returns the names of the error's type and of its bases, without the general ones. */
-  static List<String> typesOf(Throwable error) {
-    return TYPES.get(error.getClass());
   }
 
   /** Returns the facts of the chain that ends here, or of each kind of item of a bulk request. */
@@ -128,7 +103,7 @@ final class ChainLink {
   private List<String> types() {
     var all = new ArrayList<String>();
     for (ChainLink link = this; link != null; link = link.outer) {
-      addNew(all, typesOf(link.error), MAX_TYPES);
+      addNew(all, ErrorTypes.of(link.error), MAX_TYPES);
     }
     return all;
   }

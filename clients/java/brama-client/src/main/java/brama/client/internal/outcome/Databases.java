@@ -83,7 +83,7 @@ final class Databases {
 
   /** Returns whether Spring Data reports failed items of Elasticsearch or OpenSearch. */
   static boolean isBulkFailure(Throwable error) {
-    return ChainLink.typesOf(error).contains(BULK_FAILURE);
+    return ErrorTypes.of(error).contains(BULK_FAILURE);
   }
 
   /** Returns the different statuses of such items. An item without one has 0. */

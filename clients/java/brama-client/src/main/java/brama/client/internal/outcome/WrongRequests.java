@@ -90,7 +90,7 @@ final class WrongRequests {
   }
 
   private static boolean isOfDatabase(Throwable error) {
-    List<String> types = ChainLink.typesOf(error);
+    List<String> types = ErrorTypes.of(error);
     return Databases.canHaveSqlstate(error)
         || Databases.isBulkFailure(error)
         || types.contains(MONGODB_TYPE)

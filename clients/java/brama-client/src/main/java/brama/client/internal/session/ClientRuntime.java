@@ -4,6 +4,7 @@ import static brama.client.internal.base.Clock.MILLI;
 import static brama.client.internal.base.Clock.NEVER;
 import static brama.client.internal.base.Clock.SECOND;
 
+import brama.client.CircuitName;
 import brama.client.internal.admission.Gate;
 import brama.client.internal.admission.GateContext;
 import brama.client.internal.admission.Uplink;
@@ -23,7 +24,6 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.LockSupport;
 import java.util.concurrent.locks.ReentrantLock;
-import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -46,12 +46,13 @@ public final class ClientRuntime {
   public final ClientStatus status;
   public final Network network;
   public final GateContext gateContext;
-  public final Gates gates = new Gates(this);
-  final List<Feed> feeds = new CopyOnWriteArrayList<>();
+  public final Gates gates;
   public final Cluster cluster;
   public final Reporter reporter;
   public final Requester requester;
 
+  private final SessionContext context;
+  private final List<Feed> feeds = new CopyOnWriteArrayList<>();
   private final Thread exitHook = Threads.create("exit", this::onExit);
   private final ReentrantLock closing = new ReentrantLock();
 
@@ -70,9 +71,13 @@ public final class ClientRuntime {
     network =
         new Network(settings, threads, log, stalls, status, pace, exceptions, this::onUnreachable);
     gateContext = new GateContext(settings, log, stalls, status, pace, new Requests());
-    cluster = new Cluster(this);
-    reporter = new Reporter(this);
-    requester = new Requester(this);
+    context =
+        new SessionContext(
+            settings, exceptions, threads, stalls, pace, log, status, network, gateContext);
+    gates = new Gates(context, this::feedWithRoom, this::onForgotten);
+    cluster = new Cluster(context, gates, () -> feeds.forEach(feed -> feed.search.wake()));
+    reporter = new Reporter(context, cluster, gates);
+    requester = new Requester(context, cluster);
   }
 
   /** Starts the threads, which connect in the background. */
@@ -124,7 +129,7 @@ public final class ClientRuntime {
   public boolean flush(long timeout, boolean untilDeadline) {
     long deadline = Clock.read() + timeout;
     if (!untilDeadline) {
-      changeAll(gate -> gate.permits.returnOldPermit(NEVER));
+      gates.changeAll(gate -> gate.permits.returnOldPermit(NEVER));
     }
     boolean done = status.isAlone() || reporter.flush(deadline, untilDeadline);
     threads.awaitListeners(deadline);
@@ -163,7 +168,7 @@ public final class ClientRuntime {
     unlessExiting(() -> Runtime.getRuntime().removeShutdownHook(exitHook));
     gateContext.subscriptions.clear();
     network.connections.forEach(Connection::close);
-    changeAll(gate -> gate.feed = null);
+    gates.changeAll(gate -> gate.feed = null);
     feeds.forEach(feed -> feed.work.raise());
     reporter.wake();
     requester.wake();
@@ -212,27 +217,28 @@ public final class ClientRuntime {
   }
 
   /** Returns a feed that takes another gate. It starts one if necessary. */
-  Feed feedWithRoom() {
+  private Feed feedWithRoom() {
     for (Feed feed : feeds) {
       if (feed.gates.size() < Feed.MAX_CIRCUITS) {
         return feed;
       }
     }
-    Feed feed = settings.stream ? new Watcher(this) : new Poller(this);
+    Feed feed = settings.stream ? new Watcher(context, cluster) : new Poller(context, cluster);
     feeds.add(feed);
     repeat("views", feed::step);
     return feed;
   }
 
-  void changeAll(Consumer<Gate> action) {
-    gates.values().forEach(gate -> gate.change(() -> action.accept(gate)));
+  private void onForgotten(Gate gate) {
+    requester.forget(gate);
+    status.drop(reporter.forget(gate), "the program uses too many circuits");
   }
 
   private void onResume() {
     if (!status.isAlone()) {
       network.nodes.forgetAttempts();
       feeds.forEach(Feed::resume);
-      changeAll(Gate::onResumed);
+      gates.changeAll(Gate::onResumed);
     }
   }
 
@@ -244,8 +250,8 @@ public final class ClientRuntime {
   /** Hands the requests of the gates to the tasks. */
   private final class Requests implements Uplink {
     @Override
-    public void report(Gate gate, boolean canWait, boolean regular) {
-      reporter.hurry(gate, canWait, regular);
+    public void report(CircuitName circuit, boolean canWait, boolean regular) {
+      gates.ifKnown(circuit, gate -> reporter.hurry(gate, canWait, regular));
     }
 
     @Override
@@ -254,13 +260,13 @@ public final class ClientRuntime {
     }
 
     @Override
-    public void register(Gate gate) {
-      requester.register(gate);
+    public void register(CircuitName circuit) {
+      gates.ifKnown(circuit, requester::register);
     }
 
     @Override
-    public void acquire(Gate gate) {
-      requester.acquire(gate);
+    public void acquire(CircuitName circuit) {
+      gates.ifKnown(circuit, requester::acquire);
     }
 
     @Override

@@ -28,24 +28,28 @@ public final class Cluster {
 
   private static final String SYNC = "/v1/client/sync";
 
-  private final ClientRuntime runtime;
+  private final SessionContext context;
+  private final Gates allGates;
+  private final Runnable onNoQuorum;
   private final ReentrantLock lock = new ReentrantLock();
   private final AtomicReference<String> instance = new AtomicReference<>("");
 
-  Cluster(ClientRuntime runtime) {
-    this.runtime = runtime;
+  Cluster(SessionContext context, Gates allGates, Runnable onNoQuorum) {
+    this.context = context;
+    this.allGates = allGates;
+    this.onNoQuorum = onNoQuorum;
   }
 
   /** Returns the fields that each request has. */
   Json envelope(long timeout) {
     String id = instance.updateAndGet(known -> known.isEmpty() ? ThisProcess.randomId() : known);
     Json client =
-        Json.of("instance", id, "service", runtime.settings.service, "host", ThisProcess.HOST);
+        Json.of("instance", id, "service", context.settings().service, "host", ThisProcess.HOST);
     client
         .put("pid", ThisProcess.PID)
         .put("version", "java/" + VERSION)
-        .put("dropped_outcomes", runtime.status.dropped.get());
-    return Json.of("client", client, "cluster_id", runtime.gateContext.clusterId)
+        .put("dropped_outcomes", context.status().dropped.get());
+    return Json.of("client", client, "cluster_id", context.gateContext().clusterId)
         .put("timeout_ms", Math.max(timeout / MILLI * 19 / 20, 1));
   }
 
@@ -61,7 +65,7 @@ public final class Cluster {
       boolean registers,
       Consumer<Json> fields,
       long limit) {
-    long timeout = Math.min(limit, runtime.pace.attemptTimeout());
+    long timeout = Math.min(limit, context.pace().attemptTimeout());
     Json request = envelope(timeout);
     var registered = new HashMap<Gate, Json>();
     Supplier<@Nullable Json> body =
@@ -81,13 +85,15 @@ public final class Cluster {
         };
     Json response = connection.requestAnywhere(SYNC, body, timeout);
     if (response.has("warning")) {
-      runtime.log.warn("the cluster warns", response.text("warning", ""));
+      context.log().warn("the cluster warns", response.text("warning", ""));
     }
     int results = response.list("results").size();
     int permits = response.list("permits").size();
     if (results != request.list("items").size() || permits != request.list("acquire").size()) {
-      throw runtime.exceptions.cluster(
-          connection.node.endpoint() + ": the answer lacks its results", Exceptions.UNKNOWN);
+      throw context
+          .exceptions()
+          .cluster(
+              connection.node.endpoint() + ": the answer lacks its results", Exceptions.UNKNOWN);
     } else if (response.is("has_quorum")) {
       apply(response, false);
       onNotes(response, registered);
@@ -101,10 +107,9 @@ public final class Cluster {
     return response;
   }
 
-  /** Reads all views of a feed from one node, and returns whether that has a quorum. */
-  boolean inquire(Connection connection, Feed feed) {
-    Json response =
-        connection.request(SYNC, () -> feed.request(false), runtime.pace.attemptTimeout());
+  /** Reads views from one node, and returns whether that has a quorum. */
+  boolean inquire(Connection connection, Supplier<@Nullable Json> request) {
+    Json response = connection.request(SYNC, request, context.pace().attemptTimeout());
     if (response.is("has_quorum")) {
       apply(response, false);
     } else {
@@ -115,17 +120,18 @@ public final class Cluster {
 
   /** Takes the modes of a message without a quorum. */
   public void hearModes(Json response) {
-    long now = runtime.stalls.now();
+    long now = context.stalls().now();
     String id = response.object("header").text("cluster_id", "");
-    runtime.network.warmUp.onAnswer(response);
+    context.network().warmUp.onAnswer(response);
     lock.lock();
     try {
-      if (!runtime.gateContext.clusterId.isEmpty() && !runtime.gateContext.clusterId.equals(id)) {
+      if (!context.gateContext().clusterId.isEmpty()
+          && !context.gateContext().clusterId.equals(id)) {
         return;
       }
-      runtime.gateContext.noQuorumAt = now;
+      context.gateContext().noQuorumAt = now;
       for (Json view : response.objects("views")) {
-        Gate gate = runtime.gates.get(view.name());
+        Gate gate = allGates.get(view.name());
         if (gate != null && !view.has("error")) {
           gate.change(() -> gate.heard.hear(view, id, now));
         }
@@ -133,40 +139,45 @@ public final class Cluster {
     } finally {
       lock.unlock();
     }
-    runtime.feeds.forEach(feed -> feed.search.wake());
+    onNoQuorum.run();
   }
 
   /** Takes the views of a message with a quorum. */
   public void apply(Json response, boolean streamed) {
-    long now = runtime.stalls.now();
+    long now = context.stalls().now();
     String id = response.object("header").text("cluster_id", "");
     Json pace = response.object("pace");
-    runtime.network.warmUp.onAnswer(response);
+    context.network().warmUp.onAnswer(response);
     lock.lock();
     try {
       boolean replaced =
-          !runtime.gateContext.clusterId.isEmpty() && !runtime.gateContext.clusterId.equals(id);
-      runtime.gateContext.clusterId = id;
+          !context.gateContext().clusterId.isEmpty() && !context.gateContext().clusterId.equals(id);
+      context.gateContext().clusterId = id;
       if (replaced) {
-        runtime.log.write(
-            Level.WARNING, "the cluster was replaced by " + id + "; circuits are registered again");
-        runtime.changeAll(Gate::onNewCluster);
+        context
+            .log()
+            .write(
+                Level.WARNING,
+                "the cluster was replaced by " + id + "; circuits are registered again");
+        allGates.changeAll(Gate::onNewCluster);
       }
-      if (runtime.pace.maxShare != pace.number("max_share", 1)) {
-        runtime.pace.maxShare = pace.number("max_share", 1);
-        runtime.gates.values().forEach(Gate::refresh);
+      if (context.pace().maxShare != pace.number("max_share", 1)) {
+        context.pace().maxShare = pace.number("max_share", 1);
+        allGates.values().forEach(Gate::refresh);
       }
-      if (streamed || !runtime.settings.stream) {
+      if (streamed || !context.settings().stream) {
         long spread = Clock.millis(pace, "spread_ms", 0);
-        runtime.pace.report = Clock.millis(pace, "report_ms", 0);
-        runtime.pace.extraTime = spread >= CROWDED ? 2 * spread : 0;
+        context.pace().report = Clock.millis(pace, "report_ms", 0);
+        context.pace().extraTime = spread >= CROWDED ? 2 * spread : 0;
       }
       for (Json view : response.objects("views")) {
         if (view.has("error")) {
-          runtime.status.refused(
-              "the cluster refuses " + view.name(), view.object("error").text("message", ""));
+          context
+              .status()
+              .refused(
+                  "the cluster refuses " + view.name(), view.object("error").text("message", ""));
         }
-        Gate gate = runtime.gates.get(view.name());
+        Gate gate = allGates.get(view.name());
         if (gate != null) {
           gate.change(() -> gate.onView(view, streamed, now));
         }
@@ -178,7 +189,7 @@ public final class Cluster {
 
   private void onNotes(Json response, Map<Gate, Json> registered) {
     for (Json note : response.objects("policy_notes")) {
-      Gate gate = runtime.gates.get(note.name());
+      Gate gate = allGates.get(note.name());
       if (gate != null) {
         note(gate, note.text("kind", ""), note.text("text", ""));
       }
@@ -193,8 +204,8 @@ public final class Cluster {
 
   private void note(Gate gate, String kind, String text) {
     if (gate.get(() -> gate.registration.takeNote(kind))) {
-      runtime.status.lastError = kind.equals("refused") ? text : runtime.status.lastError;
-      runtime.log.write(kind.equals("newer_process") ? Level.INFO : Level.WARNING, text);
+      context.status().lastError = kind.equals("refused") ? text : context.status().lastError;
+      context.log().write(kind.equals("newer_process") ? Level.INFO : Level.WARNING, text);
     }
   }
 }

@@ -4,7 +4,6 @@ import static brama.client.internal.base.Clock.NEVER;
 import static java.util.Objects.requireNonNullElse;
 
 import brama.client.internal.admission.Gate;
-import brama.client.internal.admission.ViewSource;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
 import brama.client.internal.base.Signal;
@@ -18,10 +17,11 @@ import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 
 /** Keeps the views of up to {@link #MAX_CIRCUITS} circuits current, and knows when it does not. */
-abstract class Feed implements ViewSource {
+abstract class Feed implements Gates.Source {
   static final int MAX_CIRCUITS = 1000;
 
-  final ClientRuntime runtime;
+  final SessionContext context;
+  final Cluster cluster;
   final Set<Gate> gates = ConcurrentHashMap.newKeySet();
 
   /** Counts the gates that have come and gone. */
@@ -38,10 +38,11 @@ abstract class Feed implements ViewSource {
 
   private final AtomicBoolean offline = new AtomicBoolean();
 
-  Feed(ClientRuntime runtime) {
-    this.runtime = runtime;
-    search = new NodeSearch(runtime, this);
-    offlineAt = Clock.read() + runtime.settings.unreachableAfter;
+  Feed(SessionContext context, Cluster cluster) {
+    this.context = context;
+    this.cluster = cluster;
+    search = new NodeSearch(context, this);
+    offlineAt = Clock.read() + context.settings().unreachableAfter;
   }
 
   @Override
@@ -72,13 +73,18 @@ abstract class Feed implements ViewSource {
    * Moves the attempts that wait for another node to this one, which has answered with a quorum.
    */
   void moveTo(Nodes.Node node) {
-    runtime.network.nodes.preferred = node;
-    runtime.network.connections.forEach(Connection::onMove);
+    context.network().nodes.preferred = node;
+    context.network().connections.forEach(Connection::onMove);
   }
 
   /** Returns whether a call would wait for a view. */
   final boolean lacksViews(long now) {
     return now < awaitUntil || gates.stream().anyMatch(gate -> gate.view.isMissing());
+  }
+
+  /** Reads all views from one node, and returns whether that has a quorum. */
+  final boolean inquire(Connection connection) {
+    return cluster.inquire(connection, () -> request(false));
   }
 
   /** Returns a request for all views, which registers nothing. */
@@ -88,17 +94,19 @@ abstract class Feed implements ViewSource {
             .limit(MAX_CIRCUITS)
             .map(
                 gate -> gate.get(() -> gate.registration.wanted(withTags && gate.streamed, false)));
-    return runtime.cluster.envelope(runtime.pace.attemptTimeout()).put("circuits", wanted.toList());
+    return cluster.envelope(context.pace().attemptTimeout()).put("circuits", wanted.toList());
   }
 
-  final void add(Gate gate) {
+  @Override
+  public final void add(Gate gate) {
     gates.add(gate);
     changes.incrementAndGet();
     search.wake();
     work.raise();
   }
 
-  final void remove(Gate gate) {
+  @Override
+  public final void remove(Gate gate) {
     gates.remove(gate);
     changes.incrementAndGet();
     work.raise();
@@ -107,31 +115,33 @@ abstract class Feed implements ViewSource {
   /** Notices that the feed has gone offline. */
   final void tick(long now) {
     if (now >= offlineAt && !offline.getAndSet(true)) {
-      String choice = Json.nameOf(runtime.settings.onUnreachable);
-      runtime.log.warn(
-          "deciding without the cluster (" + choice + ")",
-          requireNonNullElse(runtime.status.lastError, "no answer"));
+      String choice = Json.nameOf(context.settings().onUnreachable);
+      context
+          .log()
+          .warn(
+              "deciding without the cluster (" + choice + ")",
+              requireNonNullElse(context.status().lastError, "no answer"));
       gates.forEach(Gate::refresh);
     }
   }
 
   /** Gives the cluster its full time to answer, because it is not at fault for the old views. */
   final void awaitViews(long now) {
-    awaitUntil = now + runtime.settings.acquireTimeout;
-    offlineAt = now + runtime.settings.unreachableAfter;
+    awaitUntil = now + context.settings().acquireTimeout;
+    offlineAt = now + context.settings().unreachableAfter;
   }
 
   final void onCurrent(Nodes.Node node) {
     if (offline.getAndSet(false)) {
-      runtime.log.write(Level.INFO, "the cluster decides again, through " + node.endpoint());
+      context.log().write(Level.INFO, "the cluster decides again, through " + node.endpoint());
     }
-    runtime.network.nodes.preferred = node;
+    context.network().nodes.preferred = node;
     awaitUntil = 0;
     if (offlineAt != NEVER) {
       search.end();
       offlineAt = NEVER;
-      runtime.gateContext.noQuorumAt = -NEVER;
-      runtime.network.connections.forEach(Connection::onMove);
+      context.gateContext().noQuorumAt = -NEVER;
+      context.network().connections.forEach(Connection::onMove);
       // A view whose tag is unchanged does not come again.
       gates.forEach(gate -> gate.change(gate.offlineCalls::onOnline));
     }
@@ -140,7 +150,7 @@ abstract class Feed implements ViewSource {
   /** Notes the loss of the node. {@code since} is when it was last expected to answer. */
   final void onLost(long since) {
     if (offlineAt == NEVER) {
-      offlineAt = since + runtime.settings.unreachableAfter + runtime.pace.extraTime;
+      offlineAt = since + context.settings().unreachableAfter + context.pace().extraTime;
       forgetStream();
       search.wake();
     }

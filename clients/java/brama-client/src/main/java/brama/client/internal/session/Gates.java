@@ -6,6 +6,7 @@ import brama.client.CircuitName;
 import brama.client.Snapshot;
 import brama.client.State;
 import brama.client.internal.admission.Gate;
+import brama.client.internal.admission.ViewSource;
 import brama.client.internal.base.Checks;
 import brama.client.internal.base.Clock;
 import brama.client.internal.outcome.Reason;
@@ -16,6 +17,8 @@ import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.ReentrantLock;
+import java.util.function.Consumer;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -39,9 +42,16 @@ public final class Gates {
    */
   public record Use(Gate gate) {}
 
+  /** A feed, which gets the views of the gates that it is given. */
+  interface Source extends ViewSource {
+    void add(Gate gate);
+
+    void remove(Gate gate);
+  }
+
   private static final class Entry {
     final Gate gate;
-    final @Nullable Feed feed;
+    final @Nullable Source feed;
     volatile WeakReference<@Nullable Use> use = new WeakReference<>(null);
 
     /** The number of gates that were created when the program last asked for this one. */
@@ -49,19 +59,23 @@ public final class Gates {
 
     volatile boolean released;
 
-    Entry(Gate gate, @Nullable Feed feed) {
+    Entry(Gate gate, @Nullable Source feed) {
       this.gate = gate;
       this.feed = feed;
     }
   }
 
-  private final ClientRuntime runtime;
+  private final SessionContext context;
+  private final Supplier<Source> feedWithRoom;
+  private final Consumer<Gate> onForgotten;
   private final Map<CircuitName, Entry> entries = new ConcurrentHashMap<>();
   private final ReentrantLock lock = new ReentrantLock();
   private final AtomicLong created = new AtomicLong();
 
-  Gates(ClientRuntime runtime) {
-    this.runtime = runtime;
+  Gates(SessionContext context, Supplier<Source> feedWithRoom, Consumer<Gate> onForgotten) {
+    this.context = context;
+    this.feedWithRoom = feedWithRoom;
+    this.onForgotten = onForgotten;
   }
 
   public @Nullable Gate get(CircuitName name) {
@@ -71,6 +85,18 @@ public final class Gates {
 
   public Collection<Gate> values() {
     return entries.values().stream().map(entry -> entry.gate).toList();
+  }
+
+  void changeAll(Consumer<Gate> action) {
+    values().forEach(gate -> gate.change(() -> action.accept(gate)));
+  }
+
+  /** Runs {@code action} unless the client has forgotten the gate. Takes no lock. */
+  void ifKnown(CircuitName name, Consumer<Gate> action) {
+    Gate gate = get(name);
+    if (gate != null) {
+      action.accept(gate);
+    }
   }
 
   /** Returns the gate of this name, which it creates if necessary. */
@@ -125,7 +151,7 @@ public final class Gates {
 
   private boolean isDispensable(Gate gate, boolean released) {
     Snapshot now = gate.snapshot(Clock.read());
-    return (runtime.status.standalone || gate.recorder.outcomes.isEmpty())
+    return (context.status().standalone || gate.recorder.outcomes.isEmpty())
         && (released || (now.state() == State.CLOSED && now.failureCount() == 0));
   }
 
@@ -135,8 +161,7 @@ public final class Gates {
     // A gate loses its feed when the client closes.
     if (entry.feed != null && gate.feed != null) {
       entry.feed.remove(gate);
-      runtime.requester.forget(gate);
-      runtime.status.drop(runtime.reporter.forget(gate), "the program uses too many circuits");
+      onForgotten.accept(gate);
     }
   }
 
@@ -152,8 +177,8 @@ public final class Gates {
     if (created.incrementAndGet() % KEPT == 0) {
       forgetUnused();
     }
-    Feed feed = runtime.status.isAlone() ? null : runtime.feedWithRoom();
-    var entry = new Entry(new Gate(runtime.gateContext, name), feed);
+    Source feed = context.status().isAlone() ? null : feedWithRoom.get();
+    var entry = new Entry(new Gate(context.gateContext(), name), feed);
     // Calls find the gate with its feed, and its first view finds the gate.
     entry.gate.feed = feed;
     entries.put(name, entry);

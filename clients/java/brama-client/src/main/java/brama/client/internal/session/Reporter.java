@@ -31,7 +31,9 @@ public final class Reporter {
   private static final int BATCH_ITEMS = 800;
   private static final int BATCH_CHARACTERS = 150_000;
 
-  private final ClientRuntime runtime;
+  private final SessionContext context;
+  private final Cluster cluster;
+  private final Gates allGates;
   private final Connection connection;
   private final Signal work = new Signal();
 
@@ -54,10 +56,12 @@ public final class Reporter {
   private long flushes;
   private long flushed;
 
-  Reporter(ClientRuntime runtime) {
-    this.runtime = runtime;
-    connection = new Connection(runtime.network, runtime.network.nodes.home);
-    regularAt = Clock.read() + Clock.between(0, 1, runtime.settings.reportInterval);
+  Reporter(SessionContext context, Cluster cluster, Gates allGates) {
+    this.context = context;
+    this.cluster = cluster;
+    this.allGates = allGates;
+    connection = new Connection(context.network(), context.network().nodes.home);
+    regularAt = Clock.read() + Clock.between(0, 1, context.settings().reportInterval);
   }
 
   public void hurry(Gate gate, boolean mayWait, boolean regular) {
@@ -86,7 +90,7 @@ public final class Reporter {
    * gives up when each node has refused another attempt.
    */
   public boolean flush(long deadline, boolean untilDeadline) {
-    long dropped = runtime.status.dropped.get();
+    long dropped = context.status().dropped.get();
     long began = Clock.read();
     lock.lock();
     try {
@@ -95,13 +99,13 @@ public final class Reporter {
       long left = deadline - began;
       while (flushed < wanted
           && left > 0
-          && !runtime.status.closed
+          && !context.status().closed
           && (untilDeadline
               || sending.get() == 0
-              || !runtime.network.nodes.allFailedSince(began))) {
+              || !context.network().nodes.allFailedSince(began))) {
         left = progress.awaitNanos(left);
       }
-      return flushed >= wanted && dropped == runtime.status.dropped.get();
+      return flushed >= wanted && dropped == context.status().dropped.get();
     } catch (InterruptedException interrupt) {
       Thread.currentThread().interrupt();
       return false;
@@ -122,7 +126,7 @@ public final class Reporter {
   /** Removes all outcomes that wait, and returns their number. */
   long giveUp() {
     long count = sending.getAndSet(0);
-    return count + runtime.gates.values().stream().mapToLong(this::forget).sum();
+    return count + allGates.values().stream().mapToLong(this::forget).sum();
   }
 
   /** Is {@link #giveUp} for one gate. */
@@ -159,17 +163,17 @@ public final class Reporter {
       work.await(until);
       return;
     }
-    for (var gates = round.entrySet().iterator(); gates.hasNext() && !runtime.status.closed; ) {
-      String cluster = runtime.gateContext.clusterId;
+    for (var gates = round.entrySet().iterator(); gates.hasNext() && !context.status().closed; ) {
+      String clusterId = context.gateContext().clusterId;
       Map<Gate, List<Taken>> batch = take(gates);
       if (!batch.isEmpty()) {
-        deliver(batch, cluster, mayWait);
+        deliver(batch, clusterId, mayWait);
         batch.keySet().forEach(gate -> gate.change(gate::onReported));
       }
     }
     locked(
         () -> {
-          flushed = runtime.status.closed ? flushed : wanted;
+          flushed = context.status().closed ? flushed : wanted;
           progress.signalAll();
         });
   }
@@ -177,11 +181,11 @@ public final class Reporter {
   /** Returns when there is work, or 0 if {@link #due} is to be sent now. */
   private long schedule(long now) {
     boolean flushing = flushes > flushed;
-    if (canWait && !flushing && now < runtime.pace.reconnectAt) {
-      return runtime.pace.reconnectAt;
+    if (canWait && !flushing && now < context.pace().reconnectAt) {
+      return context.pace().reconnectAt;
     } else if (flushing || now >= regularAt) {
-      long interval = runtime.gateContext.reportInterval();
-      for (Gate gate : runtime.gates.values()) {
+      long interval = context.gateContext().reportInterval();
+      for (Gate gate : allGates.values()) {
         due.put(gate, true);
         interval = Math.min(interval, gate.report.every());
       }
@@ -197,7 +201,7 @@ public final class Reporter {
   /** Takes the outcomes of as many circuits as fit into a request. */
   private Map<Gate, List<Taken>> take(Iterator<Map.Entry<Gate, Boolean>> gates) {
     var batch = new LinkedHashMap<Gate, List<Taken>>();
-    long now = runtime.stalls.now();
+    long now = context.stalls().now();
     for (int items = 0, size = 0;
         gates.hasNext() && items < BATCH_ITEMS && size < BATCH_CHARACTERS; ) {
       var next = gates.next();
@@ -217,30 +221,32 @@ public final class Reporter {
     return batch;
   }
 
-  private void deliver(Map<Gate, List<Taken>> batch, String cluster, boolean mayWait) {
+  private void deliver(Map<Gate, List<Taken>> batch, String clusterId, boolean mayWait) {
     List<Taken> all = batch.values().stream().flatMap(List::stream).toList();
     Consumer<Json> fields =
         request -> {
           age(batch);
-          request.put("cluster_id", cluster).put("can_wait", mayWait);
+          request.put("cluster_id", clusterId).put("can_wait", mayWait);
           request.put(
-              "session", Json.of("id", runtime.gateContext.sessions.get(0), "sequence", sequence));
+              "session",
+              Json.of("id", context.gateContext().sessions.get(0), "sequence", sequence));
           request.put("items", all.stream().map(Taken::item).toList());
         };
-    if (runtime.gateContext.sessions.isEmpty()) {
+    if (context.gateContext().sessions.isEmpty()) {
       beginSession();
     }
-    for (long giveUpAt = NEVER; !runtime.status.closed; ) {
+    for (long giveUpAt = NEVER; !context.status().closed; ) {
       long sentAt = Clock.read();
       try {
-        Json response = runtime.cluster.sync(connection, batch.keySet(), true, fields, NEVER);
+        Json response = cluster.sync(connection, batch.keySet(), true, fields, NEVER);
         List<Json> results = response.objects("results");
         sequence++;
         sending.set(0);
         for (int i = 0; i < results.size(); i++) {
           if (results.get(i).has("error")) {
-            runtime.status.drop(
-                all.get(i).size(), results.get(i).object("error").text("message", ""));
+            context
+                .status()
+                .drop(all.get(i).size(), results.get(i).object("error").text("message", ""));
           }
         }
         return;
@@ -253,8 +259,8 @@ public final class Reporter {
           retryAfter(error, mayWait, giveUpAt);
         }
         if (!error.isTemporary() || Clock.read() >= giveUpAt) {
-          runtime.network.explain(error);
-          runtime.status.drop(sending.getAndSet(0), String.valueOf(error.getMessage()));
+          context.network().explain(error);
+          context.status().drop(sending.getAndSet(0), String.valueOf(error.getMessage()));
           beginSession();
           return;
         }
@@ -267,10 +273,10 @@ public final class Reporter {
     connection.failOver(error, giveUpAt);
     // After the loss of a crowded node, a batch that can wait does so until something cannot.
     while (mayWait
-        && Clock.read() < runtime.pace.reconnectAt
-        && !runtime.status.closed
+        && Clock.read() < context.pace().reconnectAt
+        && !context.status().closed
         && !isUrgent()) {
-      work.await(runtime.pace.reconnectAt);
+      work.await(context.pace().reconnectAt);
     }
   }
 
@@ -279,7 +285,7 @@ public final class Reporter {
    * batch still counts once.
    */
   private void age(Map<Gate, List<Taken>> batch) {
-    long now = runtime.stalls.now();
+    long now = context.stalls().now();
     batch.forEach(
         (gate, items) -> {
           long before = gate.get(() -> gate.recorder.oldBefore(now));
@@ -293,10 +299,10 @@ public final class Reporter {
 
   private void beginSession() {
     String id = ThisProcess.randomId();
-    runtime.gateContext.sessions =
-        runtime.gateContext.sessions.isEmpty()
+    context.gateContext().sessions =
+        context.gateContext().sessions.isEmpty()
             ? List.of(id)
-            : List.of(id, runtime.gateContext.sessions.get(0));
+            : List.of(id, context.gateContext().sessions.get(0));
     sequence = 1;
   }
 

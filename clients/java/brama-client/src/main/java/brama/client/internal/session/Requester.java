@@ -21,15 +21,17 @@ public final class Requester {
   private static final int PER_REQUEST = 16;
   private static final long MIN_PAUSE = 20 * MILLI;
 
-  private final ClientRuntime runtime;
+  private final SessionContext context;
+  private final Cluster cluster;
   private final Connection connection;
   private final Set<Gate> registrations = ConcurrentHashMap.newKeySet();
   private final Set<Gate> permits = ConcurrentHashMap.newKeySet();
   private final Signal work = new Signal();
 
-  Requester(ClientRuntime runtime) {
-    this.runtime = runtime;
-    connection = new Connection(runtime.network, runtime.network.nodes.home);
+  Requester(SessionContext context, Cluster cluster) {
+    this.context = context;
+    this.cluster = cluster;
+    connection = new Connection(context.network(), context.network().nodes.home);
   }
 
   public void register(Gate gate) {
@@ -66,14 +68,14 @@ public final class Requester {
     // A declaration during the request then causes another one.
     gates.forEach(registrations::remove);
     try {
-      runtime.cluster.views(connection, gates, true, NEVER);
+      cluster.views(connection, gates, true, NEVER);
     } catch (ClusterException error) {
       if (error.isTemporary()) {
         registrations.addAll(gates);
         connection.failOver(error, NEVER);
         return;
       }
-      runtime.status.refused("cannot register circuits", String.valueOf(error.getMessage()));
+      context.status().refused("cannot register circuits", String.valueOf(error.getMessage()));
     }
     for (Gate gate : gates) {
       gate.change(
@@ -92,20 +94,19 @@ public final class Requester {
             .toList();
     Consumer<Json> fields = request -> request.put("acquire", asked);
     long askedAt = Clock.read();
-    long deadline = askedAt + runtime.settings.acquireTimeout;
+    long deadline = askedAt + context.settings().acquireTimeout;
     List<Json> answers = List.of();
     boolean unsure = false;
-    while (answers.isEmpty() && !runtime.status.closed && Clock.read() < deadline) {
+    while (answers.isEmpty() && !context.status().closed && Clock.read() < deadline) {
       try {
-        Json response =
-            runtime.cluster.sync(connection, gates, true, fields, deadline - Clock.read());
+        Json response = cluster.sync(connection, gates, true, fields, deadline - Clock.read());
         answers = response.objects("permits");
       } catch (ClusterException error) {
         unsure |= error.maybeApplied();
         connection.failOver(error, deadline);
       }
     }
-    if (runtime.pace.extraTime > 0) {
+    if (context.pace().extraTime > 0) {
       // That this short time has passed says nothing against a crowded node.
       connection.failures = 0;
     }
@@ -116,7 +117,7 @@ public final class Requester {
   }
 
   private void answer(Gate gate, String id, Json result, boolean unsure, long askedAt) {
-    long now = runtime.stalls.now();
+    long now = context.stalls().now();
     Json answer = result.object("answer");
     long generation = answer.integer("generation", 0);
     gate.change(
@@ -124,7 +125,7 @@ public final class Requester {
           permits.remove(gate);
           if (answer.is("admitted")) {
             gate.permits.onAnswer(
-                new Origin(generation, runtime.gateContext.clusterId),
+                new Origin(generation, context.gateContext().clusterId),
                 answer.text("permit_id", ""),
                 0,
                 now);

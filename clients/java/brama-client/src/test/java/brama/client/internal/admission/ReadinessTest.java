@@ -73,7 +73,7 @@ class ReadinessTest {
     long awaitUntil;
 
     @Override
-    public void report(Gate gate, boolean canWait, boolean regular) {
+    public void report(CircuitName circuit, boolean canWait, boolean regular) {
       requests.add("report");
     }
 
@@ -81,12 +81,12 @@ class ReadinessTest {
     public void reportWithin(long limit) {}
 
     @Override
-    public void register(Gate gate) {
+    public void register(CircuitName circuit) {
       requests.add("register");
     }
 
     @Override
-    public void acquire(Gate gate) {
+    public void acquire(CircuitName circuit) {
       requests.add("acquire");
     }
 
