@@ -65,6 +65,7 @@ class Driver:
         return {"features": features + ["fan_out"] * (sys.version_info >= (3, 11))}
 
     def create(self, **settings: Any) -> None:
+        os.environ.setdefault("BRAMA_REASONS", "text")  # The scenarios look for the text of `error`.
         self._patience: float = settings.get("acquire_timeout_ms", 1000) / 1000
         self._client: brama.Client = brama.Client(
             timeout=30,

@@ -36,7 +36,7 @@ def test_a_decorated_function_is_rejected_after_its_failures(brama_client: Clien
     with pytest.raises(Rejected, match="eu / pay") as caught:
         divide(1, by=1)
     loaded = pickle.loads(pickle.dumps(caught.value))
-    assert (loaded.state, loaded.reason) == ("open", "ZeroDivisionError: division by zero")
+    assert (loaded.state, loaded.reason) == ("open", "ZeroDivisionError")
     assert 0 < loaded.retry_after <= 60
     assert totals(circuit) == (1, 2, 0, 1)
 

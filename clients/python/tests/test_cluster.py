@@ -130,12 +130,10 @@ def test_a_refused_policy_fails_no_call(client: Client, caplog: pytest.LogCaptur
     until(lambda: caplog.text, {"$has": "min_reporters"})
 
 
-@pytest.mark.parametrize("old_node", [False, True], ids=["level 7", "node without notes"])
 def test_an_option_that_the_cluster_lacks_is_named_once(
-    old_node: bool, owner: ExitStack, caplog: pytest.LogCaptureFixture
+    owner: ExitStack, caplog: pytest.LogCaptureFixture
 ) -> None:
-    proxy = Proxy(owner, Cluster(owner, nodes=1, backup="" if old_node else "level-7.backup").ports)
-    proxy.set("no_notes" if old_node else "pass")
+    proxy = Proxy(owner, Cluster(owner, nodes=1, backup="level-7.backup").ports)
     with Client(proxy.endpoints, timeout=40) as client:
         for name, adaptive in 2 * [("a", True), ("b", True), ("c", False)]:
             with suppress(ClusterError):

@@ -1,4 +1,4 @@
-"""The facts and reasons of the errors of databases. tests/integrations/sdks has a real PostgreSQL and Redis."""
+"""The facts and reasons of the errors of databases. tests/integrations/sdks has real servers."""
 
 import sqlite3
 import sys
@@ -135,6 +135,11 @@ def test_the_items_of_a_bulk_request_are_a_group(module: str, statuses: list[obj
     ids=lambda text: text[:12],
 )
 def test_only_the_refusal_of_redis_is_reported(text: str, refusal: str) -> None:
-    entry = entry_after(lambda: throw(redis.ResponseError(text)))
+    entry = entry_after(lambda: throw(redis.ResponseError(text)), reasons="text")
     assert (entry["reason"], entry["codes"][0]) == (f"ResponseError: {refusal}", refusal.split()[0])
-    assert "SET" not in entry_after(lambda: throw(RuntimeError(f"not saved: {text}")))["reason"]
+    copy = RuntimeError(f"not saved: {text}")
+    assert "SET" not in entry_after(lambda: throw(copy), reasons="text")["reason"]
+    assert (
+        entry_after(lambda: throw(redis.ResponseError(text)))["reason"]
+        == f"ResponseError: {entry['codes'][0]}"
+    )

@@ -1,4 +1,4 @@
-"""The facts of failures, in the items of a report. tests/integrations/sdks has more SDKs, and a real node."""
+"""The facts of failures, in the items of a report. tests/integrations/sdks has more SDKs."""
 
 import asyncio
 import sqlite3
@@ -248,8 +248,9 @@ def test_the_value_behind_a_getter_is_found() -> None:
 @pytest.mark.parametrize(("status", "reason"), [(200, "token_revoked"), (401, "HTTP status 401")])
 def test_a_refusal_with_the_status_200_has_its_code_as_the_reason(status: int, reason: str) -> None:
     error = ApiError(response=SimpleNamespace(status_code=status, data={"error": "token_revoked"}))
-    entry = entry_after(lambda: throw(error))
+    entry = entry_after(lambda: throw(error), reasons="text")
     assert (entry["class"], entry["reason"]) == (str(status), f"ApiError: {reason}")
+    assert entry_after(lambda: throw(error))["reason"] == f"ApiError: HTTP status {status}, token_revoked"
 
 
 def test_a_search_that_ends_at_a_limit_adds_a_member_without_facts() -> None:
@@ -289,7 +290,7 @@ def test_no_body_is_read_and_no_getter_breaks_the_search() -> None:
 
 
 def test_the_options_of_the_program_win() -> None:
-    assert facts_after(lambda: throw(declined()), reasons="type") == "402"
+    assert facts_after(lambda: throw(declined()), reasons="text") == DECLINED
     assert facts_after(lambda: throw(declined()), classify=lambda _: "own") == ""
     assert facts_after(lambda: throw(declined()), classify=lambda _: None) == DECLINED
 

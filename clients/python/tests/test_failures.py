@@ -35,10 +35,10 @@ def test_the_program_chooses_the_reason_and_the_class(monkeypatch: pytest.Monkey
     fail(circuit, OSError("personal data, for which the function fails"))
     assert reason_of(circuit) == "OSError"
 
-    monkeypatch.setenv("BRAMA_REASONS", "type")
+    monkeypatch.setenv("BRAMA_REASONS", "text")
     circuit = Client(standalone=True).circuit("pay", ONE)
-    fail(circuit, KeyError("personal data"))
-    assert reason_of(circuit) == "KeyError"
+    fail(circuit, OSError("no token=SECRET"))
+    assert reason_of(circuit) == "OSError: no token=***"
 
 
 def test_a_broken_exception_passes_unchanged(brama_client: Client) -> None:
@@ -82,7 +82,7 @@ def test_the_codes_of_grpc_are_classes(brama_client: Client) -> None:
                     circuit.call(channel.unary_unary("/Bank/Pay"), code)
         server.stop(None).wait()
     assert totals(circuit) == (0, 2, 1, 0)
-    assert reason_of(circuit) == "_InactiveRpcError: DEADLINE_EXCEEDED: why"
+    assert reason_of(circuit) == "_InactiveRpcError: DEADLINE_EXCEEDED"
 
 
 def test_a_rule_for_the_type_comes_before_one_for_timeouts(brama_client: Client) -> None:

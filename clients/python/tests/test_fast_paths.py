@@ -116,10 +116,10 @@ def test_calls_are_sampled_with_the_share_of_the_view(style: str, failure_rate: 
     assert shares == pytest.approx({"successes": 0.1, "failures": 0.2}, rel=0.25)
 
 
-def test_many_failures_prepare_one_reason(brama_client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_many_failures_prepare_one_reason(monkeypatch: pytest.MonkeyPatch) -> None:
     prepared: list[str] = []
     monkeypatch.setattr(verdict, "reason_of", prepared.append)
-    circuit = brama_client.circuit("pay", Policy(max_attempts=1000))
+    circuit = Client(standalone=True, reasons="text").circuit("pay", Policy(max_attempts=1000))
     guarded = circuit(throw)
     for number in range(1000):
         with suppress(OSError):

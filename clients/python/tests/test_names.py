@@ -26,7 +26,7 @@ def test_public_classes_keep_their_modules() -> None:
     assert {name: getattr(brama, name).__module__ for name in expected} == expected
 
 
-def test_a_pickled_circuit_names_only_what_release_0_11_has() -> None:
+def test_a_pickled_circuit_names_only_what_the_last_release_has() -> None:
     named = set[str]()
 
     class Recorder(pickle.Unpickler):

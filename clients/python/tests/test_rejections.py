@@ -38,7 +38,8 @@ def test_the_log_has_one_pair_of_lines_for_an_outage(
             clock.tick(61)
         circuit.call(int)
         lines = [(record.levelname, record.getMessage()) for record in caplog.records]
-        assert lines == [("WARNING", REJECTS.format("pay")), ("INFO", ADMITS.format("pay"))]
+        rejects = REJECTS.format("pay") + ". The last failure in this process: OSError: PRIVATE"
+        assert lines == [("WARNING", rejects), ("INFO", ADMITS.format("pay"))]
 
         caplog.clear()
         for _ in range(5):
@@ -108,11 +109,12 @@ def test_an_adaptive_outage_is_down(client: Client, caplog: pytest.LogCaptureFix
         return [circuit.status().condition, last.cause, last.reason, last.retry_after == 0.1]
 
     with client.subscribe(events.put, circuit, events="condition_change"):
-        until(outage, ["down", "shedding", "OSError: PRIVATE", False])
+        until(outage, ["down", "shedding", "OSError", False])
         assert events.get(timeout=60).condition in ("limited", "down")
         circuit.reset()
         while events.get(timeout=60).condition != "healthy":
             pass
     until(lambda: ADMITS.format("dead") in caplog.messages, True)
     assert "the circuit dead rejects calls (" in caplog.text
-    assert "PRIVATE" not in caplog.text + "".join(map(str, rejections))
+    assert "The last failure in this process: OSError: PRIVATE" in caplog.text
+    assert "PRIVATE" not in "".join(map(str, rejections))

@@ -111,4 +111,4 @@ def test_a_wrapper_does_not_carry_the_body(recipe: dict[str, Any], brama_client:
     circuit = brama_client.circuit("pay", Policy(max_attempts=1))
     with pytest.raises(RuntimeError, match="PRIVATE"):
         circuit.call(ask)
-    assert reason_of(circuit) == "RuntimeError: HTTP status 500"
+    assert reason_of(circuit) == "RuntimeError: HTTP status 500, InternalServerError"

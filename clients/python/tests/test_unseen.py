@@ -1,4 +1,4 @@
-"""The warnings of returned responses and lazy queries. tests/integrations/sdks/python/page has Django's."""
+"""The warnings of returned responses and lazy queries. tests/integrations/sdks has Django's."""
 
 import asyncio
 from collections.abc import Callable

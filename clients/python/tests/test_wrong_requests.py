@@ -1,4 +1,4 @@
-"""The reason of a database's wrong request has no stored value and no document."""
+"""Also with `reasons="text"`, the reason of a database's wrong request has no stored value."""
 
 import json
 from pathlib import Path
@@ -23,7 +23,7 @@ DOCUMENT = {"op": {"name": "ann"}}
 
 
 def reason_after(error: Exception, **settings: object) -> object:
-    return entry_after(lambda: throw(error), **settings)["reason"]
+    return entry_after(lambda: throw(error), reasons="text", **settings)["reason"]
 
 
 @pytest.mark.parametrize(("database", "driver"), DRIVERS.items())
@@ -89,7 +89,7 @@ def test_a_copy_of_a_handled_text_is_replaced(text: str, reason: str) -> None:
         except pymysql.Error as error:
             raise RuntimeError(text.format(error)) from None
 
-    assert entry_after(save)["reason"] == f"RuntimeError: {reason}"
+    assert entry_after(save, reasons="text")["reason"] == f"RuntimeError: {reason}"
 
 
 def test_the_program_can_choose_the_text() -> None:

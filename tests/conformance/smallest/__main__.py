@@ -22,6 +22,7 @@ class Driver:
             optional = json.loads((Path(__file__).parent.parent / "optional.json").read_bytes())
             return {"features": ["http"], "lacks": list(optional)}
         if op == "create":
+            os.environ.setdefault("BRAMA_REASONS", "text")  # The scenarios look for the text of `error`.
             self.client = Client(
                 os.environ["BRAMA_ENDPOINTS"].split(","),
                 os.environ.get("BRAMA_SERVICE", "driver"),
@@ -54,8 +55,10 @@ class Driver:
         for letter in command["outcomes"]:
             if call := self.client.begin(self.client.circuit(command["name"])):
                 admitted += 1
-                kind, reason = ("failures", command["error"]) if letter == "f" else ("successes", "")
-                self.client.end(call, kind, reason)
+                if letter == "f":
+                    self.client.end(call, "failures", OSError(command["error"]))
+                else:
+                    self.client.end(call, "successes")
         return {"admitted": admitted, "rejected": len(command["outcomes"]) - admitted}
 
     def do_begin(self, command: Json) -> Json:

@@ -80,8 +80,8 @@ class Client:
         self.end(Call(circuit, call.generation, call.cluster), "rejected")
         return None
 
-    def end(self, call: Call, kind: str, reason: str = "") -> None:
-        """`kind` is a count of the summary. The whole fleet can read `reason`."""
+    def end(self, call: Call, kind: str, reason: str | Exception = "") -> None:
+        """`kind` is a count of the summary. The fleet can read `reason`, or an error's type."""
         report = call.circuit.view.get("report", {})
         share = min(report.get("share", 1), self._max_share)
         share *= max(report.get("failure_factor", 1), 1) if kind == "failures" else 1
@@ -95,8 +95,10 @@ class Client:
             add(item["summary"], kind)
             if picked:
                 add(item["consecutive"], kind)
-            if reason:
-                item["reason"] = reason.splitlines()[0][:256]
+            if isinstance(reason, Exception) and os.environ.get("BRAMA_REASONS") != "text":
+                item["reason"] = type(reason).__name__
+            elif text := str(reason):
+                item["reason"] = text.splitlines()[0][:256]
             if (
                 call.permit
                 or (picked and "share" in report)

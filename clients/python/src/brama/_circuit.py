@@ -18,7 +18,7 @@ from ._api.later import run_async
 from ._api.waits import Wakeup
 from ._base.wire import Json
 from ._errors import ConfigError
-from ._outcome.classifier import failure_from_text
+from ._outcome.verdict import describe
 from ._policy import Policy, to_json
 from ._rules import Matcher, Rules
 from ._session.runtime import Runtime
@@ -42,12 +42,12 @@ class Status:
 
     @property
     def condition(self) -> str | None:
-        """One of healthy, failing, limited, down and forced. None with nodes before 0.10.0."""
+        """One of healthy, failing, limited, down and forced."""
         return self.data.get("condition")
 
     @property
     def replicated_condition(self) -> str | None:
-        """The condition that events tell, which is never failing. None with nodes before 0.11.0."""
+        """The condition that events tell, which is never failing."""
         return self.data.get("replicated_condition")
 
     @property
@@ -218,11 +218,12 @@ class Call:
         self._limit: AbstractContextManager[None] | None = None
 
     def fail(self, reason: str, *, error_class: str = "", retry_after: float | None = None) -> None:
-        """Counts a failure. `retry_after` is the seconds for which the dependency asks to wait."""
+        """Counts a failure. The whole fleet can read `reason`.
+
+        `retry_after` is the seconds for which the dependency asks to wait.
+        """
         if attempt := self._attempt:
-            attempt.end(
-                "failures", failure_from_text(attempt.rules, str(reason), str(error_class or ""), retry_after)
-            )
+            attempt.end("failures", describe(str(reason), str(error_class or ""), retry_after))
 
     def ignore(self) -> None:
         """Counts the call as one that says nothing about the dependency."""

@@ -108,7 +108,7 @@ class Client:
         self._settings.check()
         check_tls(self._settings)
         _check_functions(reason=reason, classify=classify, on_call=on_call, on_connectivity=on_connectivity)
-        chosen: Any = reasons or variable("REASONS") or "text"
+        chosen: Any = reasons or variable("REASONS") or "type"
         if chosen not in get_args(Reasons):
             raise ConfigError(f"reasons and BRAMA_REASONS must be one of {get_args(Reasons)}")
         self._rules = Rules(

@@ -23,7 +23,7 @@ class Rules:
     ignore: Matcher | None = None
     reason: Namer | None = None
     classify: Namer | None = None
-    reasons: Reasons = "text"
+    reasons: Reasons = "type"
     timeout: float | None = None
     drop_limit: float | None = None
     on_call: Callable[[Any, Outcome, float], object] | None = None

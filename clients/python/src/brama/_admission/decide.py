@@ -274,5 +274,6 @@ def _reject(gate: Gate, state: str, reason: str | None, wait: float, now: float,
         # No view announces the end of a ramp. So set a timer, for the log to say when rejections
         # end.
         gate.shared.work_queue.check(gate.key, gate.state.view.ramp_until)
+    gate.rejections.failure = gate.recorder.recent_failure(now)
     gate.shared.rejection_log.note(gate.rejections, explain(rejected), now)
     return rejected

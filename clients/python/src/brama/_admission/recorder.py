@@ -66,6 +66,8 @@ from .ticket import UNCOUNTED, Running, Ticket
 _RATE_REPORT_GAP = 0.1
 # The most calls that one streak stores.
 _MAX_STREAK = 4096
+# For so many seconds, the log names a failure beside the rejections that begin.
+_RECENT_SECONDS = 60
 
 
 class Recorder:
@@ -97,6 +99,11 @@ class Recorder:
         self._room = self._share = 0.0
         # The current streak, or None.
         self.streak: Streak | None = None
+        self._last_failure: Failure | None = None
+        self._failed_at = -inf
+
+    def recent_failure(self, now: float) -> Failure | None:
+        return self._last_failure if now - self._failed_at <= _RECENT_SECONDS else None
 
     def count_quietly(self, ticket: Ticket, draw: float) -> bool:
         """Counts a success on a fast path, and returns whether it did.
@@ -172,8 +179,10 @@ class Recorder:
         item.failure = streak.failure
         # The facts are what the client has read from the error, such as a status or a code.
         item.facts.add(streak.failure, calls.count(FAILED))
-        if streak.failed_at is not None and self.offline_calls.has_news():
-            self.offline_calls.on_failure(streak.failed_at)
+        if streak.failed_at is not None:
+            self._last_failure, self._failed_at = streak.failure, streak.failed_at
+            if self.offline_calls.has_news():
+                self.offline_calls.on_failure(streak.failed_at)
         # Only the successes after the last failure count as a sign of recovery.
         self.offline_calls.on_successes(len(calls) - 1 - calls.rfind(FAILED))
         # The own breaker simulates a breaker that sees only this client's calls, to time the probes
@@ -305,6 +314,7 @@ class Recorder:
         # The own breaker simulates a breaker that sees only this client's calls, and rejects none.
         # It times the probes of the offline breaker, and a success resets it.
         if failure:
+            self._last_failure, self._failed_at = failure, now
             state.own_breaker.add(1, True, state.view.offline, now)
             if offline or self.offline_calls.has_news():
                 self.offline_calls.on_failure(now)

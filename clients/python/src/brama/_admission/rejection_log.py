@@ -21,6 +21,7 @@ from math import inf
 from typing import Protocol
 
 from .._base.log import log
+from .._outcome.verdict import Failure
 
 # The seconds of a period, and the line budget of each period.
 _PERIOD, _MAX_LINES = 10, 20
@@ -42,6 +43,8 @@ class Rejections:
     # The cause of the last rejection, such as "open", and its explanation. None while the circuit
     # admits all calls.
     cause: tuple[str, str] | None = None
+    # This process's recent failure. By default, only the log has its text.
+    failure: Failure | None = None
     # Whether the last thing that the log has said about the circuit is that it rejects calls.
     logged: bool = False
     # Whether the circuit was named when its rejections began. Otherwise it was counted.
@@ -123,7 +126,13 @@ class RejectionLog:
             return
         self._room -= 1
         if cause := rejections.cause:
-            self._add(logging.WARNING, "the circuit %s rejects calls (%s): %s", rejections.circuit, *cause)
+            line, details = "the circuit %s rejects calls (%s): %s", [*cause]
+            if failure := rejections.failure:
+                line, details = (
+                    f"{line}. The last failure in this process: %s",
+                    [*cause, failure.cleaned_text],
+                )
+            self._add(logging.WARNING, line, rejections.circuit, *details)
         else:
             self._add(logging.INFO, "the circuit %s admits calls again", rejections.circuit)
 

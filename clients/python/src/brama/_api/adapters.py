@@ -4,10 +4,9 @@ from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
-from .._outcome.classifier import failure_from_text
 from .._outcome.facts import retry_ms_of
 from .._outcome.failure import is_failure_status, parse_retry_after
-from .._outcome.verdict import Facts
+from .._outcome.verdict import Facts, describe
 from .attempt import Attempt
 
 
@@ -32,7 +31,7 @@ def _is_throttled(attempt: Attempt, headers: Mapping[str, str]) -> bool:
 
 
 def _fail(attempt: Attempt, status: int, headers: Mapping[str, str], retry_after: float | None) -> None:
-    failure = failure_from_text(attempt.rules, f"HTTP status {status}", str(status), retry_after)
+    failure = describe(f"HTTP status {status}", str(status), retry_after)
     if 100 <= status < 600:
         failure.facts = Facts(status, retry_after_ms=retry_ms_of(headers))
     attempt.end("failures", failure)

@@ -15,9 +15,9 @@ from .._admission.ticket import OVERDUE, Caller, Running, Ticket
 from .._base.log import log
 from .._base.loops import asyncio_loop, in_event_loop, in_task, visible_deadline
 from .._errors import CallTimeout, Rejected
-from .._outcome.classifier import classify_abandoned, classify_error, failure_from_text
+from .._outcome.classifier import classify_abandoned, classify_error
 from .._outcome.failure import TIMEOUT, is_interruption, is_rejection_by
-from .._outcome.verdict import Failure, Kind, Verdict
+from .._outcome.verdict import Failure, Kind, Verdict, describe
 from .._rules import Outcome, Rules
 from .._session.runtime import Runtime
 from .progress import Progress
@@ -292,9 +292,7 @@ class Attempt(Running):
         kind, failure = classify_error(self.rules, error, duration, works, in_block)
         has_hung = kind == "ignored" and not works and self._progress and self._progress.hangs()
         if has_hung and is_interruption(error) and not isinstance(error, _EXITS):
-            return "failures", failure_from_text(
-                self.rules, f"a block was cancelled after {duration:.3f} s", TIMEOUT
-            )
+            return "failures", describe(f"a block was cancelled after {duration:.3f} s", TIMEOUT)
         return kind, failure
 
     def on_failed_fallback(self) -> None:

@@ -10,7 +10,7 @@ from typing import Any
 
 from .._base.log import log
 from .._rules import Rules
-from .facts import facts_of, facts_of_group, plain_facts
+from .facts import facts_of_group, findings_of, plain_findings
 from .failure import (
     TIMEOUT,
     class_of,
@@ -22,7 +22,7 @@ from .failure import (
     text_of,
 )
 from .reason import class_name
-from .verdict import NO_FACTS, Facts, Failure, Verdict, describe
+from .verdict import NO_FACTS, TIMED_OUT, Facts, Failure, Verdict, describe
 from .wrong_requests import refusal_in
 
 # In a group of exceptions, the first of these decides.
@@ -37,10 +37,12 @@ def classify_error(
     `works` says that another call of the circuit has succeeded in that time.
     Of the errors of a caller's `with` block, only those count that are known as a dependency's.
     """
-    if not (rules.reason or rules.classify or in_block) and rules.reasons == "text":
+    if not (rules.reason or rules.classify or in_block):
         try:
             if failure := plain_failure(error):
-                failure.facts = plain_facts(error, failure.error_class)
+                facts, summary = plain_findings(error)
+                failure.facts = TIMED_OUT if failure.error_class == TIMEOUT else facts
+                failure.summary = "" if rules.reasons == "text" else summary
                 if failure.facts != NO_FACTS or error.__context__ is not None:
                     failure.text = _text_of_wrong_request(error, failure.facts) or failure.text
         except Exception:
@@ -63,12 +65,7 @@ def classify_error(
 def classify_abandoned(rules: Rules, duration: float) -> Verdict:
     if rules.drop_limit is None or duration < rules.drop_limit:
         return "ignored", None
-    return "failures", failure_from_text(rules, f"abandoned after {duration:.3f} s", TIMEOUT)
-
-
-def failure_from_text(rules: Rules, text: str, error_class: str, retry_after: float | None = None) -> Failure:
-    """A failure that has no exception."""
-    return describe(text if rules.reasons == "text" else error_class or "failure", error_class, retry_after)
+    return "failures", describe(f"abandoned after {duration:.3f} s", TIMEOUT)
 
 
 def _classify_group(rules: Rules, group: BaseException, verdicts: list[Verdict]) -> Verdict:
@@ -97,14 +94,16 @@ def _failure_of(rules: Rules, error: BaseException, in_block: bool) -> Failure |
         counts = counts or is_the_dependencys(error)
     if not (counts or named):
         return None
-    facts = NO_FACTS if named else facts_of(error, error_class, with_codes=rules.reasons == "text")
+    found, summary = findings_of(error)
+    found = TIMED_OUT if error_class == TIMEOUT else found
+    facts = NO_FACTS if named else found
     with suppress(Exception):
         if (chosen := _ask(rules.reason, error, "reason", instead=text)) is not None:
-            text = str(chosen)
-        elif rules.reasons == "text":
-            found = facts_of(error, error_class, with_codes=False) if named else facts
+            text, summary = str(chosen), ""
+        else:
             text = _text_of_wrong_request(error, found) or text_of(error, facts)
     failure = describe(text, named or error_class, retry_after)
+    failure.summary = "" if rules.reasons == "text" else summary
     if not named:
         failure.types, failure.facts = (class_name(name),), facts
     return failure
@@ -117,7 +116,7 @@ def _text_of_wrong_request(error: BaseException, facts: Facts) -> str:
     if refusal is None and handled is not None and not facts.status:
         with suppress(Exception):
             if (copied := str(handled).partition("\n")[0]) and copied in str(error):
-                refusal = refusal_in(facts_of(handled, "", with_codes=False))
+                refusal = refusal_in(findings_of(handled).facts)
     return "" if refusal is None else f"{type(error).__name__}: {refusal}".removesuffix(": ")
 
 

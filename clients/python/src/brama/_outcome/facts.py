@@ -10,7 +10,7 @@ from datetime import timedelta
 from enum import Enum
 from http import HTTPStatus
 from itertools import islice
-from typing import Any
+from typing import Any, NamedTuple
 
 from .chains import Chain, chains_of
 from .databases import (
@@ -21,21 +21,31 @@ from .databases import (
     number_of,
     redis_code,
 )
-from .failure import TIMEOUT, parse_retry_after, traits_of
+from .failure import parse_retry_after, traits_of
 from .fields import BODIES, CODES, DETAILS, HEADERS, NAMES, SECONDS_OF
-from .reading import Part, parts_of
-from .verdict import MAX_FACTS_BYTES, MAX_RETRY_SECONDS, MAX_TYPE_NAMES, NO_FACTS, TIMED_OUT, Facts
+from .reading import Part, Reading, parts_of
+from .summary import summary_of
+from .verdict import MAX_FACTS_BYTES, MAX_RETRY_SECONDS, MAX_TYPE_NAMES, NO_FACTS, Facts
 
 _MAX_HEADERS, _MAX_CODES, _MAX_MEMBERS = 128, 4, 8
 _CODE = re.compile("[A-Za-z][A-Za-z0-9_.-]{0,63}")
 # These texts are no codes: the type of an envelope, and the `reason` of a response.
 _NO_CODES = frozenset({"error", *(status.phrase for status in HTTPStatus)})
+# In an error without an answer, these fields can hold its message.
+_VAGUE = ("reason", "error")
 # Each `OSError` has an `errno`.
 _TELLING = NAMES - {"errno"}
 
 
-def plain_facts(error: BaseException, error_class: str) -> Facts:
-    """A shortcut of `facts_of` for an exception that `plain_failure` has accepted."""
+class Findings(NamedTuple):
+    """The facts of an error, and its reason without a text."""
+
+    facts: Facts
+    summary: str
+
+
+def plain_findings(error: BaseException) -> Findings:
+    """A shortcut of `findings_of` for an exception that `plain_failure` has accepted."""
     traits = traits_of(type(error))
     if (
         error.__context__ is None
@@ -43,18 +53,19 @@ def plain_facts(error: BaseException, error_class: str) -> Facts:
         and _TELLING.isdisjoint(traits.attributes)
         and not has_facts_in_arguments(type(error))
     ):
-        return traits.facts
-    return facts_of(error, error_class, with_codes=True)
+        return Findings(traits.facts, summary_of(error, (error,)))
+    return findings_of(error)
 
 
-def facts_of(error: BaseException, error_class: str, with_codes: bool) -> Facts:
+def findings_of(error: BaseException) -> Findings:
     """Raises nothing, whatever the error does."""
-    if error_class == TIMEOUT:
-        return TIMED_OUT
+    facts, summary = NO_FACTS, type(error).__name__
     with suppress(Exception):
-        found = [_facts_of_chain(chain, with_codes) if chain else NO_FACTS for chain in chains_of(error)]
-        return found[0] if len(found) == 1 else facts_of_group(found)
-    return NO_FACTS
+        chains = list(chains_of(error))
+        found = [_facts_of_chain(chain) if chain else NO_FACTS for chain in chains]
+        facts = found[0] if len(found) == 1 else facts_of_group(found)
+        summary = summary_of(error, [reading.error for reading in chains[0]], found[0])
+    return Findings(facts, summary)
 
 
 def facts_of_group(found: Iterable[Facts]) -> Facts:
@@ -82,7 +93,7 @@ def retry_ms_of(headers: Any) -> int | None:
     return None
 
 
-def _facts_of_chain(chain: Chain, with_codes: bool) -> Facts:
+def _facts_of_chain(chain: Chain) -> Facts:
     source = next((reading for reading in chain if reading.answer), chain[-1])
     depth = chain.index(source)
     # An SDK adds its code to the error of its transport. That is still one answer.
@@ -90,7 +101,7 @@ def _facts_of_chain(chain: Chain, with_codes: bool) -> Facts:
     responses = [part for reading in telling for part in reading.responses]
     parts = parts_of(responses, DETAILS + BODIES)
     last = _valid_codes(source.rpc_code, source.status and type(source.error).__name__)
-    codes = _codes(telling, parts)[: _MAX_CODES - len(last)] + last if with_codes else []
+    codes = _codes(telling, parts)[: _MAX_CODES - len(last)] + last
     typed = [] if source.status or source.rpc_code else chain
     types = dict.fromkeys(name for reading in typed for name in traits_of(type(reading.error)).qualified)
     facts = Facts(
@@ -121,7 +132,14 @@ def _codes(readings: Chain, parts: list[Part]) -> list[str]:
         *(code for part in parts for code in cancellation_codes(part.fields)),
         *(part.fields[name] for name in CODES for part in parts if name in part.fields),
     )
-    return [code for code in found if code not in _NO_CODES]
+    messages = [message for reading in readings if not reading.answer for message in _messages(reading)]
+    return [code for code in found if code not in _NO_CODES and code not in messages]
+
+
+def _messages(reading: Reading) -> list[str]:
+    """A text of one word looks like a code, as in `URLError(text)`, which has it as `reason`."""
+    vague = [reading.fields.get(name) for name in _VAGUE]
+    return [text for text in reading.error.args if type(text) is str and any(text is each for each in vague)]
 
 
 def _valid_codes(*values: object) -> list[str]:

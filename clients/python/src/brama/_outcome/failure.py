@@ -58,7 +58,7 @@ _BROKEN_OS_NAME = re.compile("Disconnected|ConnectError|SSLError|ProxyError|Chun
 _BROKEN_OS_TEXT = re.compile(
     "Multiple exceptions: |Socket (is )?closed|Server unexpectedly closed|Tunnel connection failed"
 )
-_NETWORK_ERRNOS = (
+NETWORK_ERRNOS = (
     *(errno.ENETDOWN, errno.ENETUNREACH, errno.ENETRESET, errno.EHOSTDOWN, errno.EHOSTUNREACH),
     *(errno.ECONNABORTED, errno.ECONNREFUSED, errno.ECONNRESET, errno.ENOTCONN, errno.EPIPE),
     *(errno.EADDRNOTAVAIL, errno.ETIMEDOUT),
@@ -202,7 +202,7 @@ def is_of_the_network(error: BaseException) -> bool:
     if traits.is_timeout or traits.facts.network:
         return True
     return isinstance(error, OSError) and (
-        (error.errno in _NETWORK_ERRNOS and not error.filename)
+        (error.errno in NETWORK_ERRNOS and not error.filename)
         or any(map(_BROKEN_OS_NAME.search, traits.names))
         or getattr(error, "smtp_code", None) == _SMTP_CLOSES
         or (type(error) is OSError and bool(_BROKEN_OS_TEXT.match(str(error))))

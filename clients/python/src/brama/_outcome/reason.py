@@ -42,6 +42,10 @@ def class_name(text: str) -> str:
     return text if fits else _cut(text, _MAX_CLASS)
 
 
+def bounded(reason: str) -> str:
+    return _cut(reason, _MAX_REASON)
+
+
 def without_redis_command(text: str) -> str:
     """Redis and redis-py quote the keys and values of a refused command."""
     return _REDIS_COMMAND.sub("", _REDIS_ARGUMENTS.sub("", text))
@@ -62,7 +66,7 @@ def reason_of(text: str) -> str:
         line = " ".join(map(_clean_word, line.split(" ")))
     for label in _labels():
         line = label.sub(_mask, line)
-    return _cut(line, _MAX_REASON).rstrip(" ")
+    return bounded(line).rstrip(" ")
 
 
 @cache

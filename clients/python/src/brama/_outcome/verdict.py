@@ -3,7 +3,7 @@
 from typing import Literal, NamedTuple
 
 from .._base.wire import Json, encode
-from .reason import READ_CHARACTERS, class_name, reason_of, without_documents, without_redis_command
+from .reason import READ_CHARACTERS, bounded, class_name, reason_of, without_documents, without_redis_command
 
 Kind = Literal["successes", "failures", "slow", "ignored", "rejected"]
 MAX_RETRY_SECONDS = 30 * 86_400
@@ -45,16 +45,18 @@ NO_FACTS, TIMED_OUT = Facts(), Facts(timeout=True)
 class Failure:
     """A failed call, as the fleet sees it.
 
-    Of many failures, only the last is reported. So `text` keeps its secrets until `reason` is read.
-    It is a short copy: an exception can change, and its traceback keeps frames alive.
+    Of many failures, only the last is reported. So `text` keeps its secrets until it is read by
+    `cleaned_text`. It is a short copy: an exception can change, and its traceback keeps frames.
     """
 
-    __slots__ = ("duration", "error_class", "facts", "retry_after_ms", "text", "types")
+    __slots__ = ("duration", "error_class", "facts", "retry_after_ms", "summary", "text", "types")
 
     def __init__(
         self, text: str, error_class: str, retry_after_ms: int | None, types: tuple[str, ...] = ()
     ) -> None:
         self.text, self.error_class, self.retry_after_ms = text, error_class, retry_after_ms
+        # What the fleet gets in place of an error's text. Empty if it gets the text.
+        self.summary = ""
         # The names of types that replace the class, if the circuit has a rule for them.
         self.types = types
         self.facts = TIMED_OUT if error_class == "timeout" else NO_FACTS
@@ -63,6 +65,11 @@ class Failure:
 
     @property
     def reason(self) -> str:
+        # A summary has no secret, and cleaning would take a type such as `BadToken` for a label.
+        return bounded(self.summary) or self.cleaned_text
+
+    @property
+    def cleaned_text(self) -> str:
         return reason_of(without_documents(without_redis_command(self.text)))
 
 
@@ -70,5 +77,6 @@ Verdict = tuple[Kind, Failure | None]
 
 
 def describe(text: str, error_class: str = "", retry_after: float | None = None) -> Failure:
+    """A failure whose text the fleet gets."""
     ms = round(min(retry_after, MAX_RETRY_SECONDS) * 1000) if retry_after and retry_after > 0 else None
     return Failure(text.lstrip(" \t\r\n")[:READ_CHARACTERS], class_name(error_class), ms)

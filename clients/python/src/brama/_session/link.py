@@ -25,9 +25,9 @@ _ATTEMPT_SECONDS = 2
 _WARNING_GAP = 10
 # From this `spread_ms` on, "Fleets of thousands" in docs/internals/protocol.md applies.
 _CROWDED_SPREAD = 0.1
-_OLD_NODE = (
-    "the circuit %s works without %s, because the node is older than Brama 0.8.0. "
-    "Upgrade the cluster to feature level 8"
+_OLD_CLUSTER = (
+    "this client needs nodes of Brama 0.13.0 or later, at feature level 7 or higher. "
+    "Upgrade the nodes, and run `brama cluster upgrade`: %s"
 )
 
 
@@ -89,7 +89,7 @@ class Link:
         log.debug("an attempt failed: %s", error)
         self.last_error = str(error)
         if error.status in (404, 501):
-            self.warn("this client needs a cluster at feature level 7: %s", error)
+            self.warn(_OLD_CLUSTER, error)
         elif error.status in (401, 403) or isinstance(error.__cause__, ssl.SSLError):
             self.warn("check the token and the certificates: %s", error)
         elif error.status == 400:
@@ -195,11 +195,8 @@ class Link:
         ]
         with self.shared.lock:
             for entry in registering:
-                gate, register = self.gates[key_of(entry["name"])], entry["register"]
-                if "follow" in register:
-                    gate.registration.on_followed()
-                if "policy_notes" not in response and (options := _options_of_level_8(register)):
-                    notes.append((gate.name, "feature_level", _OLD_NODE % (gate, " and ".join(options))))
+                if "follow" in entry["register"]:
+                    self.gates[key_of(entry["name"])].registration.on_followed()
             news = [
                 (kind, text)
                 for name, kind, text in notes
@@ -276,14 +273,6 @@ class Link:
 
 def no_quorum(node: Node) -> ClusterError:
     return ClusterError(f"{node}: the node has no quorum", "NO_LEADER")
-
-
-def _options_of_level_8(register: Json) -> list[str]:
-    used = {
-        "follow_deployment": register.get("follow"),
-        "adaptive": register.get("policy", {}).get("adaptive"),
-    }
-    return [option for option, value in used.items() if value]
 
 
 def _refusal(view: Json) -> str:
