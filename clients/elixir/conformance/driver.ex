@@ -114,6 +114,8 @@ defmodule Brama.ConformanceDriver do
     choice = String.to_atom(command["on_unreachable"] || "local")
 
     config = [standalone: command["standalone"], on_unreachable: choice]
+    # The scenarios look for the text of `error`.
+    System.put_env("BRAMA_REASONS", System.get_env("BRAMA_REASONS", "text"))
     Application.put_all_env(brama: config ++ durations)
     :ets.new(__MODULE__, [:named_table, :public, :ordered_set])
     events = [[:brama, :call, :stop], [:brama, :cluster, :connectivity]]

@@ -131,7 +131,8 @@ defmodule Brama do
 
   @doc """
   Reports a failed call. Takes `:reason` (any term), `:class`, `:retry_after` and `:metadata`.
-  Does not wait for the cluster.
+  The fleet gets a reason that is a text or an atom, and only the type and the facts of another
+  term. Does not wait for the cluster.
   """
   @spec failure(id(), keyword()) :: :ok | {:error, :not_found}
   def failure(identifier, opts \\ []),

@@ -5,7 +5,7 @@ defmodule Brama.BodyTest do
   alias Brama.Outcome.Classifier
 
   test "the reason of a Stripe.Error lacks the response, and keeps an error of the network" do
-    Brama.TestNode.restart_client(:standalone)
+    Brama.TestNode.restart_client(:standalone, reasons: :text)
     assert reason(%{http_status: 402, raw_error: %{"email" => "a@b"}}) == "Stripe.Error: HTTP 402"
     assert reason(%{hackney_reason: :econnrefused}) =~ "econnrefused"
   end

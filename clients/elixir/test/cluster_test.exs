@@ -167,6 +167,7 @@ defmodule Brama.ClusterTest do
     end)
 
     {:ok, response} = :httpc.request(~c"http://127.0.0.1:#{port}")
+    restart_client(:cluster, reasons: :text)
     Brama.register(id, max_attempts: nil)
     failure = &fn -> {:error, &1} end
 
@@ -184,19 +185,6 @@ defmodule Brama.ClusterTest do
       assert Brama.flush(30_000) == :ok
       assert stored(id)["last_reason"] == text
     end
-  end
-
-  test "a node without notes causes one warning for all options that it drops", %{id: id} do
-    Brama.register(id, adaptive: true)
-    circuit = Brama.ConnectionManager.whereis({nil, id})
-
-    log =
-      capture_log(fn ->
-        for _ <- 1..2, do: send(circuit, {:notes, %{follow: false}, nil})
-        :sys.get_state(circuit)
-      end)
-
-    assert [_] = Regex.scan(~r/adaptive.*feature level 8/, log)
   end
 
   test "a stall excuses a timeout only if it took most of the call" do

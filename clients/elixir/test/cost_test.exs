@@ -15,6 +15,7 @@ defmodule Brama.CostTest do
   end
 
   test "1,000 failures of one report prepare one reason", %{id: id} do
+    restart_client(:cluster, reasons: :text)
     Brama.register(id, max_attempts: 2_000)
     test = self()
     :sys.suspend(Reporter)

@@ -14,7 +14,7 @@ defmodule Brama.DatabasesTest do
   end
 
   setup do
-    {:ok, _} = restart_client(:cluster)
+    {:ok, _} = restart_client(:cluster, reasons: :text)
     :ok
   end
 

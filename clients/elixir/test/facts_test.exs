@@ -209,23 +209,25 @@ defmodule Brama.FactsTest do
     end
   end
 
-  test "a class of the program leaves no facts, and `reasons: :type` no codes" do
+  test "a class of the program leaves no facts, and `reasons` changes none" do
     error = stripe(:card_error, %{http_status: 402})
     assert Classifier.of_verdict({:failure, error, class: :own}).facts == nil
     assert Classifier.of_verdict({:failure, error}, %{classify: fn _ -> :own end}).facts == nil
-    restart_client(:cluster, reasons: :type)
-    assert facts(error) == %{status: 402}
+    assert %{status: 402, codes: ["card_error" | _]} = default = facts(error)
+    restart_client(:cluster, reasons: :text)
+    assert facts(error) == default
   end
 
   test "no term breaks the search, or makes it long" do
     for _ <- 1..3_000, term = any_term(4) do
-      JSON.encode!(Brama.Outcome.Facts.of(term, nil))
+      found = Brama.Outcome.Facts.search(term)
+      JSON.encode!([found, Brama.Outcome.Summary.of(term, found)])
       Brama.Outcome.Refusal.without_values(term)
       HTTP.error_handler({:ok, %{status: 403, headers: term}})
     end
 
     wide = Enum.reduce(1..40, %{}, fn _, inner -> %{errors: [inner, inner], error: inner} end)
-    assert Brama.Outcome.Facts.of(wide, nil) == nil
+    assert Brama.Outcome.Facts.to_report(Brama.Outcome.Facts.search(wide), nil) == nil
   end
 
   test "equal facts share an entry, and an item has 16" do
@@ -291,7 +293,9 @@ defmodule Brama.FactsTest do
       for status <- [429, 503] do
         outcome = Outcome.prepare(Classifier.of_verdict(HTTP.error_handler(result.(status))))
         assert {outcome.class, outcome.details.retry_after_ms} == {"#{status}", 2_000}
-        assert outcome.hidden and String.ends_with?(outcome.details.reason, "HTTP #{status}")
+
+        assert outcome.hidden and
+                 String.ends_with?(outcome.details.reason, "HTTP status #{status}")
       end
     end
 

@@ -25,7 +25,7 @@ defmodule Brama.OutageTest do
     assert log =~
              ~r/circuit stop rejects calls \(shedding\): the dependency.*stop admits calls again/s
 
-    refute log =~ "private"
+    assert log =~ "The last failure in this VM: private"
   end
 
   test "only subscribers that ask for conditions get them, also without a cluster" do

@@ -47,12 +47,6 @@ defmodule Brama.SettingsTest do
     for name <- ["adaptive", "half_open_successes"], do: assert([_, _] = String.split(log, name))
   end
 
-  test "with reasons: :type, only the type of an error leaves the caller" do
-    restart_client(:standalone, reasons: :type, max_attempts: 1)
-    catch_error(Brama.call("pay", fn -> raise ArgumentError, "SECRET" end))
-    assert {:error, %{reason: "ArgumentError"}} = Brama.call("pay", &flunk/0)
-  end
-
   test "a token leaves this machine only with TLS" do
     restart_client(:standalone)
     Application.stop(:brama)

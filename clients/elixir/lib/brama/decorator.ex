@@ -40,7 +40,8 @@ defmodule Brama.Decorator do
   end
 
   @doc """
-  `:ok` and `{:ok, ..}` are successes, and `{:error, reason}` is a failure.
+  `:ok` and `{:ok, ..}` are successes, and `{:error, reason}` is a failure. If that reason is a text,
+  the verdict has the option `stated: false`, which keeps the text in this VM.
 
   Other results are ignored. In a probe, a guarded call takes them as successes, unless they look
   like errors: `:error`, `:timeout`, `:ignore`, an exception, or a tuple of `:error` or `:exit`.
@@ -48,6 +49,10 @@ defmodule Brama.Decorator do
   """
   @spec default_error_handler(term()) :: Brama.Outcome.verdict()
   def default_error_handler(result) when result == :ok when elem(result, 0) == :ok, do: :success
+
+  def default_error_handler({:error, text}) when is_binary(text),
+    do: {:failure, text, stated: false}
+
   def default_error_handler({:error, reason}), do: {:failure, reason}
   def default_error_handler(_), do: :ignore
 

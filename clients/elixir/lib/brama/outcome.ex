@@ -11,6 +11,9 @@ defmodule Brama.Outcome do
   the circuit ignores the class. The failure is ignored if the reason is a rejection by a circuit, a
   cancellation, or a mistake of the caller such as an invalid header. The timeout of a local pool is
   ignored only if a call of the circuit has succeeded in this VM meanwhile.
+
+  The fleet gets a reason that is an atom or a text. With `stated: false`, the text is that of an
+  error, and stays in this VM. So does the text of any other term.
   """
   @type verdict ::
           :success
@@ -27,7 +30,8 @@ defmodule Brama.Outcome do
   # class or range under which a failure is counted. Of the `count` calls, `sampled` count as
   # consecutive. `was_slow` marks the end of a slow call.
   #
-  # `reason` is the term for this VM. The fleet gets the text of `chosen`, or else that of `reason`.
+  # `reason` is the term for this VM. `text` is that of `chosen`, or else of `reason`, once it is
+  # made. The fleet gets the `summary`, or else that text.
   # The term is `hidden` from rejected callers if the program has chosen the reason, or if it is
   # the message with which a database has refused a value.
   #
@@ -36,6 +40,8 @@ defmodule Brama.Outcome do
   # with `duration_ms`.
   defstruct [:kind, :reason, :chosen, :class, :rule, :generation, :permit_id, :rejected_by] ++
               [
+                text: nil,
+                summary: nil,
                 facts: nil,
                 class_facts: nil,
                 duration_ms: nil,
@@ -53,17 +59,29 @@ defmodule Brama.Outcome do
   @spec unprepared(t()) :: Reason.t() | nil
   def unprepared(%{kind: :failures, details: details} = outcome)
       when not is_map_key(details, :reason) and (outcome.chosen != nil or outcome.reason != nil),
-      do: %{Reason.new(outcome.reason, outcome.chosen, outcome.class) | hidden: outcome.hidden}
+      do: reason(outcome)
 
   def unprepared(_outcome), do: nil
+
+  @doc false
+  @spec reason(t()) :: Reason.t()
+  def reason(outcome) do
+    reason = Reason.new(outcome.reason, outcome.chosen, outcome.class)
+    %{reason | hidden: outcome.hidden, summary: outcome.summary}
+  end
 
   # Gives a failure its text now, for one that other callers see before its report.
   @doc false
   @spec prepare(t()) :: t()
   def prepare(outcome) do
     case unprepared(outcome) do
-      nil -> outcome
-      reason -> put_in(outcome.details[:reason], Reason.text(reason, Reason.deadline()))
+      nil ->
+        outcome
+
+      reason ->
+        text = Reason.text(reason, Reason.deadline())
+        details = Map.put(outcome.details, :reason, Reason.sent(reason, text))
+        %{outcome | text: text, details: details}
     end
   end
 end

@@ -20,9 +20,8 @@ defmodule Brama.Status do
   admitted `share`, `cause`, `reason` and `since`. While it limits the running calls, `limit` has
   `running` for a client, `total`, `rate` and `share`. Only the status of a rejected call has a
   `cause`, which `message/1` puts into words. `Brama.status/2` and the events of `:condition_change`
-  have a `condition`, except for a status from a node before 0.10.0. So does
-  `:condition_updated`. From 0.11.0 on, a status also has the `replicated_condition` that events
-  tell, which is never `:failing`.
+  have a `condition`. So does `:condition_updated`. A status also has the `replicated_condition` that
+  events tell, which is never `:failing`.
   """
   @type t :: %{
           :identifier => Brama.id(),
@@ -144,11 +143,11 @@ defmodule Brama.Status do
       for key <- [:subtype, :incident], value = event["#{key}"], into: fields, do: {key, value}
 
     opened_at = if state == :open, do: time(event["time"])
-    status = status |> Map.merge(fields) |> opening(opened_at, time(event["expires_at"]))
 
-    if event[:derives_condition],
-      do: after_transition(status, state(event["previous_state"])),
-      else: condition(status, event)
+    status
+    |> Map.merge(fields)
+    |> opening(opened_at, time(event["expires_at"]))
+    |> condition(event)
   end
 
   @doc false

@@ -53,7 +53,7 @@ defmodule Brama.Admission.Decide do
   #     which it was admitted.
 
   alias Brama.Permit
-  alias Brama.Admission.{Advice, Gate, HeardMode, Load, Permits, Probes}
+  alias Brama.Admission.{Advice, Gate, HeardMode, Load, Permits, Probes, Reasons}
   alias Brama.Admission.{Recorder, Running, Siblings, SlotOwner, State, View}
   alias Brama.Admission.Advice.Backlog
   alias Brama.Admission.Readiness.Waiters
@@ -442,7 +442,8 @@ defmodule Brama.Admission.Decide do
 
   # Rejects a call because of shedding. `Backlog.spread/3` gives each call another time to retry, so
   # that the rejected calls do not all return at once.
-  defp shed(circuit, caller, %{reason: reason} = shedding) do
+  defp shed(circuit, caller, shedding) do
+    reason = Reasons.find(circuit.reasons, shedding.reason).text
     changes = %{reason: reason, reason_text: reason || "", explanation: shedding.explanation}
     retry_after = shedding.retry_after || @retry_soon
 

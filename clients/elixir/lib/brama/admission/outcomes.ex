@@ -140,7 +140,7 @@ defmodule Brama.Admission.Outcomes do
   end
 
   defp release_error(%{details: %{reason: %Reason{} = reason}} = item),
-    do: put_in(item.details.reason, Reason.text_at_once(reason))
+    do: put_in(item.details.reason, Reason.sent(reason, Reason.text_at_once(reason)))
 
   defp release_error(item), do: item
 

@@ -265,7 +265,7 @@ defmodule Brama.Admission.Recorder do
 
     if circuit.gate.admit == :none,
       do: circuit,
-      else: State.put_reason(circuit, outcome.reason, outcome.details[:reason], outcome.hidden)
+      else: State.put_failure(circuit, outcome)
   end
 
   defp note(circuit, _outcome, _time), do: circuit

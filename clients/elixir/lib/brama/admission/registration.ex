@@ -18,27 +18,19 @@ defmodule Brama.Admission.Registration do
 
   alias Brama.{Log, Policy}
   alias Brama.Admission.State
-  alias Brama.Base.Name
 
   # The fields:
   #   - `answered`: the cluster has answered a registration. It is false again after the circuit was
   #     missing.
-  #   - `found`: the policy that the circuit had in the cluster when this VM first saw it.
   #   - `noted`: the kinds of notes that are logged already.
   #   - `metadata`: the labels that a registration sends.
-  defstruct [:found, :metadata, answered: false, noted: []]
+  defstruct [:metadata, answered: false, noted: []]
 
   @type t :: %__MODULE__{
-          found: Policy.t() | nil,
           metadata: map() | nil,
           answered: boolean(),
           noted: [String.t()]
         }
-
-  # These options need feature level 8. A feature level is the version of the rules and of the
-  # storage format that all nodes of a cluster have agreed to use. A node before 0.8.0 ignores the
-  # options and sends no notes, so the client writes the notes itself.
-  @new_options [:follow_deployment, :adaptive]
 
   @doc """
   The field `register` of a request. It asks to follow the deployment only until the cluster has
@@ -69,14 +61,13 @@ defmodule Brama.Admission.Registration do
 
   @doc """
   Handles the node's answer to the registration `register`, and logs its notes. The circuit must
-  already have its *view* from that answer: the node's message about its state. `notes` is `nil`
-  from a node before 0.8.0.
+  already have its *view* from that answer: the node's message about its state.
   """
-  @spec answer(State.t(), map(), [map()] | nil) :: State.t()
+  @spec answer(State.t(), map(), [map()]) :: State.t()
   def answer(circuit, register, notes) do
     answered? = circuit.view.admit != :missing and register.follow == circuit.follows
     circuit = update_in(circuit.registration.answered, &(&1 or answered?))
-    Enum.reduce(notes || notes_of_old_node(circuit, register), circuit, &log_once/2)
+    Enum.reduce(notes, circuit, &log_once/2)
   end
 
   # The note `kept` says that an existing circuit keeps its policy. Only the first registration asks
@@ -90,31 +81,5 @@ defmodule Brama.Admission.Registration do
       Log.write(if(kind == "newer_process", do: :info, else: :warning), text)
       put_in(circuit.registration.noted, [kind | noted])
     end
-  end
-
-  defp notes_of_old_node(circuit, register) do
-    name = Name.describe(circuit.name)
-
-    kept =
-      for {key, value} <- circuit.registration.found || %{},
-          key not in @new_options and Map.get(circuit.policy, key, value) != value,
-          do: "#{key}: #{inspect(value)}"
-
-    declared = Map.put(Policy.to_wire(circuit.policy), "follow_deployment", register.follow)
-    dropped = Enum.filter(@new_options, &declared[Atom.to_string(&1)])
-
-    no_effect =
-      "#{name} does without #{Enum.join(dropped, " and ")}, because the node is older than " <>
-        "Brama 0.8.0. Upgrade the cluster to feature level 8"
-
-    differs =
-      "#{name} exists in the cluster and keeps #{Enum.join(kept, ", ")}. " <>
-        "To change it, use Brama.configure/2 or `brama configure`."
-
-    for {true, kind, text} <- [
-          {dropped != [], "feature_level", no_effect},
-          {kept != [], "differs", differs}
-        ],
-        do: %{"kind" => kind, "text" => text}
   end
 end

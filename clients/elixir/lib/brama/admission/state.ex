@@ -33,7 +33,7 @@ defmodule Brama.Admission.State do
 
   alias Brama.{Log, Outcome, Policy, Status}
   alias Brama.Admission.{Backup, Decide, Events, Gate, HeardMode, Load, OfflineBreaker}
-  alias Brama.Admission.{OfflineCalls, Permits, Recorder, Registration, Running, View}
+  alias Brama.Admission.{OfflineCalls, Permits, Reasons, Recorder, Registration, Running, View}
   alias Brama.Base.{Clock, Name, Settings, Stalls, Text}
   alias Brama.Outcome.{Classifier, Reason}
 
@@ -94,9 +94,6 @@ defmodule Brama.Admission.State do
     # The program has set `follow_deployment`: its policy replaces that of older processes.
     follows: false,
     view: %View{},
-    # The last reasons of failures in this VM, as `{text, term, what rejected callers get}`. The
-    # term is the program's own value, such as `{:error, :closed}`. The cluster gets only its text.
-    # When that text comes back in an event or a status, this list gives the program its term again.
     reasons: [],
     # The revision of the last view in which the circuit existed.
     seen: 0,
@@ -352,7 +349,7 @@ defmodule Brama.Admission.State do
   @spec public_status(t(), atom()) :: Status.t()
   def public_status(circuit, admit) do
     own = status(circuit)
-    text = (heard_mode(circuit) || circuit.status).reason
+    known = Reasons.find(circuit.reasons, (heard_mode(circuit) || circuit.status).reason)
 
     cond do
       # An atom is small, so it can always stay. `reason_text` is the reason as text.
@@ -363,11 +360,10 @@ defmodule Brama.Admission.State do
         Map.put(own, :reason_text, to_string(own.reason))
 
       admit == :none ->
-        # The third element of an entry of `reasons` is what rejected callers may see.
-        Map.merge(own, %{reason: elem(recall(circuit, text), 2), reason_text: text || ""})
+        Map.merge(own, %{reason: known.shown, reason_text: known.text || ""})
 
       true ->
-        %{own | reason: text}
+        %{own | reason: known.text}
     end
   end
 
@@ -385,50 +381,48 @@ defmodule Brama.Admission.State do
     end
   end
 
-  @doc "Replaces the text of a reason with the term that this VM has reported."
+  @doc "Replaces a reason of the cluster with the term that this VM has reported."
   @spec own_reason(map(), t()) :: map()
-  def own_reason(status, circuit), do: %{status | reason: elem(recall(circuit, status.reason), 1)}
+  def own_reason(status, circuit),
+    do: %{status | reason: Reasons.find(circuit.reasons, status.reason).term}
 
-  defp recall(circuit, text), do: List.keyfind(circuit.reasons, text, 0, {text, text, text})
+  @doc "Sets the reason of a command, as its text and the program's term."
+  @spec put_command(t(), {String.t(), term()}) :: t()
+  def put_command(circuit, {text, _term} = reason),
+    do: circuit |> expect(reason) |> put_sent(text)
 
-  @doc """
-  Sets the reason of the last failure. `term` is the program's value, and `text` what the cluster
-  gets. A `Brama.Outcome.Reason` in place of the text means that the text is made later, and arrives
-  through `prepared/3`. With `hidden?`, rejected callers get only the text and never the term.
-  """
-  @spec put_reason(t(), term(), Reason.t() | String.t() | nil, boolean()) :: t()
-  def put_reason(circuit, term, text, hidden? \\ false)
+  @doc "Remembers the reason of a command that goes to the cluster."
+  @spec expect(t(), {String.t(), term()} | nil) :: t()
+  def expect(circuit, reason), do: update_in(circuit.reasons, &Reasons.add_command(&1, reason))
 
-  def put_reason(circuit, _term, %Reason{} = reason, _hidden?),
+  @doc "Sets the reason of the last failure. A text that is not made yet comes by `prepared/3`."
+  @spec put_failure(t(), Outcome.t()) :: t()
+  def put_failure(circuit, %{details: %{reason: %Reason{} = reason}}),
     do: put_in(circuit.reports.unprepared, reason)
 
-  def put_reason(circuit, term, text, hidden?) do
-    circuit = put_in(circuit.reports.unprepared, nil)
-    remember(put_in(circuit.status.reason, text), {text, term}, hidden?)
-  end
+  def put_failure(circuit, outcome), do: put_text(circuit, Outcome.reason(outcome), outcome.text)
 
   @doc "Takes the text of a reason, which the process that sends the reports has now made."
   @spec prepared(t(), Reason.t(), String.t()) :: t()
   def prepared(%{reports: %{unprepared: %{id: id}}} = circuit, %{id: id} = reason, text),
-    do: put_reason(circuit, reason.term, text, reason.hidden)
+    do: put_text(circuit, reason, text)
 
   # The text is that of an earlier failure, so the status stays as it is. While all calls are
   # rejected, the text is dropped, so that it cannot push the reason of those rejections out of
   # `reasons`.
   def prepared(%{gate: %{admit: :none}} = circuit, _reason, _text), do: circuit
-  def prepared(circuit, reason, text), do: remember(circuit, {text, reason.term}, reason.hidden)
+  def prepared(circuit, reason, text), do: remember(circuit, reason, text)
 
-  @spec remember(t(), {String.t() | nil, term()} | nil, boolean()) :: t()
-  def remember(circuit, reason, hidden? \\ false) do
-    new = for {text, term} <- List.wrap(reason), do: {text, term, shown(text, term, hidden?)}
-    %{circuit | reasons: new ++ Enum.take(circuit.reasons, 3)}
+  defp put_text(circuit, reason, text),
+    do: circuit |> remember(reason, text) |> put_sent(Reason.sent(reason, text))
+
+  defp remember(circuit, reason, text),
+    do: update_in(circuit.reasons, &Reasons.add_failure(&1, reason, text))
+
+  defp put_sent(circuit, sent) do
+    circuit = put_in(circuit.reports.unprepared, nil)
+    put_in(circuit.status.reason, sent)
   end
-
-  # What rejected callers get as the reason. Programs match on it, so it is the term where possible.
-  # But they also show it to users, so a term that can have secrets is replaced by its cleaned text.
-  defp shown(text, term, hidden?) when hidden? or term == text, do: text
-  defp shown(_text, term, _hidden?) when is_binary(term), do: Text.redacted(term)
-  defp shown(text, term, _hidden?), do: if(Text.harmless?(term, text), do: term, else: text)
 
   @doc "Applies the policy's rules for classes (kinds of failures, such as `503`) to an outcome."
   @spec classify(t(), Outcome.t()) :: Outcome.t()
@@ -657,10 +651,12 @@ defmodule Brama.Admission.State do
     status = %{status | reason: view.reason || status.reason}
     # Keep this VM's count of failures, because the view can be older than the last outcomes.
     own = if not changed?, do: Map.take(circuit.status, [:failure_count]), else: %{}
-    # Keep the policy that the cluster had at first sight. An old node does not say where that
-    # differs from the declared one, so the client compares them itself.
-    found = if circuit.seen == 0, do: Policy.from_wire(wire["status"]["policy"])
-    circuit = update_in(circuit.registration.found, &(found || &1))
+
+    circuit =
+      if circuit.view.admit == :all and changed?,
+        do: %{circuit | reasons: Reasons.drop_old_summaries(circuit.reasons)},
+        else: circuit
+
     if not Settings.get().stream, do: announce_change(circuit, status)
 
     circuit = %{circuit | view: view, status: Map.merge(status, own), seen: view.revision}
@@ -718,7 +714,7 @@ defmodule Brama.Admission.State do
     if suspension && suspension["revision"] != circuit.suspension &&
          Enum.any?(circuit.link.sessions(), &(&1 in suspension["sessions"])) do
       %{circuit | suspension: suspension["revision"]}
-      |> put_reason(suspension["reason"], suspension["reason"])
+      |> put_sent(suspension["reason"])
       |> Recorder.open_own()
       |> open_locally(:suspended, suspension["remaining_ms"] || :never)
     else
@@ -813,13 +809,13 @@ defmodule Brama.Admission.State do
   # Rejected callers need the text of the last failure, and it is not made yet. That happens if the
   # breaker opens at a deadline, or at a success that completes the minimum of calls for a rate.
   def put_breaker(
-        %{reports: %{unprepared: %{term: term} = reason}} = circuit,
+        %{reports: %{unprepared: %Reason{} = reason}} = circuit,
         %{state: :open} = breaker,
         event
       ),
       do:
         circuit
-        |> put_reason(term, Reason.text_at_once(reason), reason.hidden)
+        |> put_text(reason, Reason.text_at_once(reason))
         |> put_breaker(breaker, event)
 
   def put_breaker(%{breaker: previous, status: status} = circuit, breaker, event) do

@@ -74,7 +74,7 @@ defmodule Brama.API.Call do
   # The default handler ignores results that it does not know. If it did so for a probe, a healthy
   # dependency would never close its circuit.
   defp verdict(result, handler, permit) do
-    verdict = handler.(result)
+    verdict = unstated(handler.(result), result)
 
     if verdict == :ignore and permit.expires != nil and
          handler in [&Decorator.default_error_handler/1, &Brama.HTTP.error_handler/1] and
@@ -82,6 +82,14 @@ defmodule Brama.API.Call do
        do: :success,
        else: verdict
   end
+
+  # A handler that only passes on the text of an error states no reason.
+  defp unstated({:failure, text}, result), do: unstated({:failure, text, []}, result)
+
+  defp unstated({:failure, text, opts}, result) when is_binary(text) and is_tuple(result),
+    do: {:failure, text, if(text in Tuple.to_list(result), do: [stated: false], else: []) ++ opts}
+
+  defp unstated(verdict, _result), do: verdict
 
   # A rate limiter says `:deny`, a pool `:full` and a fuse `:blown`, without calling the dependency.
   defp error?(result) when tuple_size(result) > 0,

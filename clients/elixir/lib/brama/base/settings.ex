@@ -168,8 +168,8 @@ defmodule Brama.Base.Settings do
     end
   end
 
-  defp reasons(choice) when choice in [nil, :text, "text"], do: :text
-  defp reasons(choice) when choice in [:type, "type"], do: :type
+  defp reasons(choice) when choice in [:text, "text"], do: :text
+  defp reasons(choice) when choice in [nil, :type, "type"], do: :type
   defp reasons(other), do: invalid!("reasons must be :text or :type, got #{inspect(other)}")
 
   # In the application's configuration, `timeout` limits requests, not calls.

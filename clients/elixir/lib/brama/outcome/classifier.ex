@@ -5,7 +5,7 @@ defmodule Brama.Outcome.Classifier do
 
   alias Brama.{Log, Outcome}
   alias Brama.Base.{CallOptions, Settings, Text}
-  alias Brama.Outcome.{Facts, Failure, Refusal}
+  alias Brama.Outcome.{Facts, Failure, Refusal, Summary}
 
   @max_metadata_bytes 2_048
   @max_retry_after 30 * 86_400_000
@@ -19,8 +19,10 @@ defmodule Brama.Outcome.Classifier do
   def of_verdict({:success, opts}, _), do: Enum.reduce(opts, of_verdict(:success), &option/2)
   def of_verdict({:failure, reason}, options), do: of_verdict({:failure, reason, []}, options)
 
-  def of_verdict({:failure, reason, opts}, options),
-    do: Enum.reduce(opts, failure(reason, reason, opts[:class], options), &option/2)
+  def of_verdict({:failure, reason, opts}, options) do
+    stated? = is_binary(reason) and opts[:stated] != false
+    Enum.reduce(opts, failure(reason, reason, opts[:class], options, stated?), &option/2)
+  end
 
   def of_verdict(other, _) do
     raise ArgumentError,
@@ -33,21 +35,27 @@ defmodule Brama.Outcome.Classifier do
   def of_raise(kind, cause, stacktrace, options) do
     error = Exception.normalize(kind, cause, stacktrace)
     reason = if is_exception(error), do: Text.describe(error), else: {kind, error}
-    failure(error, reason, nil, options)
+    failure(error, reason, nil, options, false)
   end
 
   @doc "The outcome of a call whose process has exited, for a cause of `Failure.of_exit/3`."
   @spec of_exit(term()) :: Outcome.t()
   def of_exit(:cancelled), do: of_verdict(:ignore)
-  def of_exit(:timeout), do: Outcome.prepare(failure(:timeout, :timeout, :timeout, %{}))
+  def of_exit(:timeout), do: Outcome.prepare(failure(:timeout, :timeout, :timeout, %{}, true))
 
   def of_exit({:crashed, error}) do
     class = Failure.class(error)
-    text = "the calling process has crashed: " <> Text.type(error, class && Text.of(class))
+    found = Facts.search(error)
+    type = summary(error, found) || Text.type(error, class && Text.of(class))
+    text = "the calling process has crashed: " <> type
 
     if Failure.blameless?(error),
       do: ignored(error),
-      else: text |> failure(text, class, %{}) |> with_findings(error) |> Outcome.prepare()
+      else:
+        text
+        |> failure(text, class, %{}, true)
+        |> with_findings(error, found)
+        |> Outcome.prepare()
   end
 
   @doc "Applies the rule of a failure. Its names precede its class, unless that class is ignored."
@@ -73,7 +81,7 @@ defmodule Brama.Outcome.Classifier do
 
   defp rule(_classes, _class), do: nil
 
-  defp failure(error, reason, named, options) do
+  defp failure(error, reason, named, options, stated?) do
     named = named || choose(options, :classify, error)
 
     if named == :ignore or (named == nil and Failure.blameless?(error)) do
@@ -82,8 +90,8 @@ defmodule Brama.Outcome.Classifier do
       class =
         with class when class != nil <- named || Failure.class(error), do: Text.of(class, 64)
 
-      type = if Settings.get().reasons == :type, do: Text.type(error, class)
-      chosen = choose(options, :reason, error) || type
+      found = Facts.search(error)
+      chosen = choose(options, :reason, error)
       response = if chosen == nil, do: Failure.without_body(error)
       refusal = if chosen == nil and response == nil, do: Refusal.without_values(error)
 
@@ -91,17 +99,22 @@ defmodule Brama.Outcome.Classifier do
         kind: :failures,
         reason: reason,
         chosen: chosen || response || refusal,
+        summary: if(chosen == nil and not stated?, do: summary(error, found)),
         hidden: chosen != nil or (refusal != nil and is_binary(reason)),
         class: class,
         class_facts: if(class == "timeout", do: %{timeout: true})
       }
 
-      if named, do: outcome, else: with_findings(outcome, error)
+      if named, do: outcome, else: with_findings(outcome, error, found)
     end
   end
 
-  defp with_findings(outcome, error) do
-    facts = if not Settings.get().standalone, do: Facts.of(error, outcome.class)
+  # An atom is a literal of the program, so the fleet can have it.
+  defp summary(error, found),
+    do: if(not is_atom(error) and Settings.get().reasons == :type, do: Summary.of(error, found))
+
+  defp with_findings(outcome, error, found) do
+    facts = if not Settings.get().standalone, do: Facts.to_report(found, outcome.class)
     outcome = %{outcome | names: Failure.names(error), pool_timeout: Failure.pool_timeout?(error)}
 
     if facts && Facts.repeat?(facts, outcome.class),

@@ -6,7 +6,6 @@ defmodule Brama.Outcome.Facts do
   # An error has *causes*, which are errors themselves, and *parts*, such as its response and the
   # body of that. The walks through both are bounded.
 
-  alias Brama.Base.Settings
   alias Brama.Outcome.Facts.{Chains, Databases, Headers, Shape}
 
   @type t :: %{
@@ -25,10 +24,10 @@ defmodule Brama.Outcome.Facts do
   @max_types 4
   @max_members 8
 
-  @doc "The facts of a failure with this class, or `nil` if it has none to report."
-  @spec of(term(), String.t() | nil) :: t() | nil
-  def of(error, class) do
-    case search(error) do
+  @doc "What a failure with this class reports of the facts that `search/1` has found, or `nil`."
+  @spec to_report(t(), String.t() | nil) :: t() | nil
+  def to_report(found, class) do
+    case found do
       %{members: _} when class == "timeout" -> %{timeout: true}
       facts when class == "timeout" -> Map.put(facts, :timeout, true)
       facts -> if Map.delete(facts, :network) != %{}, do: facts
@@ -76,13 +75,14 @@ defmodule Brama.Outcome.Facts do
     errors = for %{} = error <- chain, Shape.status(error) == answer, do: error
     # Two gRPC codes are different answers.
     errors = Enum.take(errors, if(answer == :none, do: 1, else: @max_answers))
+    errors = if answer, do: errors, else: Enum.map(errors, &without_message/1)
     parts = Enum.concat(walk(Enum.reverse(errors), &Shape.parts/1, @max_terms, []))
     typed? = answer == nil or is_binary(answer)
 
     facts = %{
       status: is_integer(answer) && answer,
       sqlstate: is_binary(answer) && answer,
-      codes: Settings.get().reasons != :type && codes(parts, not typed? && errors),
+      codes: codes(parts, not typed? && errors),
       types: typed? && types(chain),
       number: typed? && Enum.find_value(chain, &Databases.number/1),
       fatal: Enum.any?(chain, &Databases.fatal?/1),
@@ -93,6 +93,10 @@ defmodule Brama.Outcome.Facts do
 
     Map.reject(facts, fn {_, value} -> value in [nil, false, []] end)
   end
+
+  # Outside an answer, a text in this field is a message, also if it has only one word.
+  defp without_message(%{reason: text} = error) when is_binary(text), do: %{error | reason: nil}
+  defp without_message(error), do: error
 
   defp types(chain) do
     names = for error <- chain, name = Shape.type(error), uniq: true, do: name

@@ -38,8 +38,8 @@ defmodule Brama.Outcome.Failure do
   def class(reason), do: if(is_atom(reason) and not is_boolean(reason), do: reason)
 
   @doc """
-  The names that precede `class/1` if the circuit has a rule for them: the error's struct, and the
-  class that the error had in Brama 0.7.0.
+  The names that precede `class/1` if the circuit has a rule for them: the error's struct, and its
+  own status or atom, such as `etimedout` for the class `timeout`.
   """
   @spec names(term()) :: [module() | String.t()]
   def names(%module{} = error), do: [module | own_name(error)]
@@ -66,10 +66,14 @@ defmodule Brama.Outcome.Failure do
   @spec rejected_by(term()) :: {term(), term()} | nil
   def rejected_by(error), do: find(error, &rejection/1, @depth)
 
+  @doc "The status of an HTTP response in the error."
+  @spec status(term()) :: 100..599 | nil
+  def status(error), do: find(error, &http_status/1, @depth)
+
   @doc "The text for an error with an HTTP response. Its own text would have the body."
   @spec without_body(term()) :: String.t() | nil
   def without_body(error) do
-    if status = find(error, &http_status/1, @depth),
+    if status = status(error),
       do:
         if(is_struct(error),
           do: "#{Text.type(error, nil)}: HTTP #{status}",

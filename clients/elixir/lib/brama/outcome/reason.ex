@@ -9,14 +9,16 @@ defmodule Brama.Outcome.Reason do
   alias Brama.Base.{Clock, Settings, Text}
 
   # `term` is the reason for this VM. The text is that of `chosen`, or else that of `term`.
-  # Rejected callers get the text in place of a `hidden` term.
-  defstruct [:id, :term, :chosen, :class, hidden: false]
+  # Rejected callers get the text in place of a `hidden` term. The fleet gets the `summary` in place
+  # of the text, if there is one.
+  defstruct [:id, :term, :chosen, :class, :summary, hidden: false]
 
   @type t :: %__MODULE__{
           id: integer(),
           term: term(),
           chosen: term(),
           class: String.t() | nil,
+          summary: String.t() | nil,
           hidden: boolean()
         }
 
@@ -25,6 +27,11 @@ defmodule Brama.Outcome.Reason do
   @spec new(term(), term(), String.t() | nil) :: t()
   def new(term, chosen, class),
     do: %__MODULE__{id: System.unique_integer(), term: term, chosen: chosen, class: class}
+
+  @doc "What the fleet gets. A summary is not cleaned, because `BadToken:` looks like a label."
+  @spec sent(t(), String.t() | nil) :: String.t() | nil
+  def sent(%{summary: nil}, text), do: text
+  def sent(%{summary: summary}, _text), do: summary |> Text.escaped() |> Text.of()
 
   @doc "The deadline for `text/2`. It leaves most of its time to a hold that waits for the report."
   @spec deadline() :: integer()

@@ -9,7 +9,7 @@ defmodule Brama.Session.Circuit do
 
   alias Brama.{Outcome, Status}
   alias Brama.Admission.{Backup, Decide, Events, Gate, HeardMode, OfflineBreaker, Permits}
-  alias Brama.Admission.{Recorder, Registration, Running, Siblings, State, WorkQueue}
+  alias Brama.Admission.{Reasons, Recorder, Registration, Running, Siblings, State, WorkQueue}
   alias Brama.Admission.Readiness.Waiters
   alias Brama.Admission.Recorder.Repeats
   alias Brama.Base.{Clock, Settings}
@@ -159,7 +159,7 @@ defmodule Brama.Session.Circuit do
   defp request(:shared?, _, circuit),
     do: {:reply, circuit.seen > 0 and circuit.refused_until == nil, circuit}
 
-  defp request({:switch, event, {text, reason}, expiry}, _, %{breaker: breaker} = circuit) do
+  defp request({:switch, event, reason, expiry}, _, %{breaker: breaker} = circuit) do
     breaker =
       case event do
         :circuit_opened -> OfflineBreaker.open(breaker, expiry)
@@ -167,7 +167,7 @@ defmodule Brama.Session.Circuit do
         :circuit_reset -> OfflineBreaker.reset(breaker)
       end
 
-    circuit = State.put_reason(%{circuit | active_at: Clock.now()}, reason, text)
+    circuit = State.put_command(%{circuit | active_at: Clock.now()}, reason)
     {:reply, :ok, State.put_breaker(circuit, breaker, event)}
   end
 
@@ -175,7 +175,7 @@ defmodule Brama.Session.Circuit do
     # Under a mode, a command changes only the state underneath.
     shadowed? = circuit.view.mode != nil and event != :connection_unregistered
     silent? = shadowed? or circuit.view.admit == :missing or not Settings.get().stream
-    {:reply, :ok, State.remember(%{circuit | expected: if(not silent?, do: event)}, reason)}
+    {:reply, :ok, State.expect(%{circuit | expected: if(not silent?, do: event)}, reason)}
   end
 
   defp request({:await, :close, until}, from, circuit),
@@ -224,7 +224,9 @@ defmodule Brama.Session.Circuit do
 
   defp info({:rejected, cause}, %{status: status} = circuit) do
     why = Status.explanation(cause, circuit.view.shedding[:explanation])
-    RejectionLog.rejects(Status.label(status), "(#{cause})#{if why, do: ": #{why}"}")
+    text = Reasons.recent_text(circuit.reasons)
+    failure = if text, do: ". The last failure in this VM: #{text}"
+    RejectionLog.rejects(Status.label(status), "(#{cause})#{if why, do: ": #{why}"}#{failure}")
     Gate.begin_rejections(circuit.gate)
     circuit
   end

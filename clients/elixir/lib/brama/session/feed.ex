@@ -2,9 +2,6 @@ defmodule Brama.Session.Feed do
   @moduledoc false
   # Follows the cluster's transitions, conditions and removals, and resumes after its cursor on any
   # node. Views cannot replace this: they skip states.
-  #
-  # A node refuses the names of later releases, so the feed drops one group of `newer` names after
-  # the other. Without any, the conditions follow from the transitions.
   use Task, restart: :permanent
 
   alias Brama.{Log, Status}
@@ -15,10 +12,9 @@ defmodule Brama.Session.Feed do
 
   @types ~w(circuit_opened circuit_half_opened circuit_closed circuit_reset
             connection_unregistered connection_removed)a
-  @wrong_requests ~w(wrong_requests_started wrong_requests_ended)a
-  @subtypes ~w(condition_updated suspension_started suspension_ended)a ++ @wrong_requests
-  # The names that came with 0.12.0, with 0.11.0 and with 0.10.0.
-  @newer [@wrong_requests, @subtypes -- @wrong_requests, [:condition_change]]
+  @subtypes ~w(condition_updated suspension_started suspension_ended wrong_requests_started
+               wrong_requests_ended)a
+  @wanted [:state_change, :condition_change] ++ @subtypes ++ @types
   @by_name Map.new(@types ++ @subtypes, &{Atom.to_string(&1), &1})
   @first_message 2_000
   # Nodes send their progress every 3 seconds by default.
@@ -28,9 +24,7 @@ defmodule Brama.Session.Feed do
   def start_link(_) do
     Cluster.put(feed_by: Clock.deadline(Settings.get().acquire_timeout))
 
-    Task.start_link(__MODULE__, :run, [
-      %{from: [], node: 0, failures: 0, until: nil, newer: @newer}
-    ])
+    Task.start_link(__MODULE__, :run, [%{from: [], node: 0, failures: 0, until: nil}])
   end
 
   @doc "Waits for the first cursor, but only in the first `acquire_timeout` of the application."
@@ -46,8 +40,7 @@ defmodule Brama.Session.Feed do
 
   @spec run(map()) :: no_return()
   def run(state) do
-    groups = [:state_change | Enum.concat(state.newer)]
-    query = URI.encode_query(state.from ++ for(type <- groups ++ @types, do: {:events, type}))
+    query = URI.encode_query(state.from ++ for(type <- @wanted, do: {:events, type}))
 
     state = %{state | until: Clock.deadline(@first_message)}
 
@@ -62,17 +55,12 @@ defmodule Brama.Session.Feed do
 
     Cluster.put(feed_live: false)
 
-    cond do
-      error.reason in ["EVENTS_COMPACTED", "CURSOR_FOREIGN"] ->
-        Log.warning("subscribers may have missed events: #{error.message}")
-        run(%{state | from: [from: "oldest"]})
-
-      error.status == 400 and state.newer != [] ->
-        run(%{state | newer: tl(state.newer)})
-
-      true ->
-        Requests.back_off(error, state.failures + 1)
-        run(%{state | node: state.node + 1, failures: state.failures + 1, newer: @newer})
+    if error.reason in ["EVENTS_COMPACTED", "CURSOR_FOREIGN"] do
+      Log.warning("subscribers may have missed events: #{error.message}")
+      run(%{state | from: [from: "oldest"]})
+    else
+      Requests.back_off(error, state.failures + 1)
+      run(%{state | node: state.node + 1, failures: state.failures + 1})
     end
   end
 
@@ -81,8 +69,7 @@ defmodule Brama.Session.Feed do
   defp handle(%{"cursor" => cursor} = message, state) do
     Cluster.put(feed_by: nil, feed_live: true)
 
-    if message["event"]["name"],
-      do: forward(Map.put(message["event"], :derives_condition, state.newer == []))
+    if message["event"]["name"], do: forward(message["event"])
 
     failures = if state.from == [from: "after:" <> cursor], do: state.failures, else: 0
 

@@ -142,7 +142,9 @@ defmodule Brama.Session.Reporter do
       Enum.map_reduce(part.items, [], fn
         {began, %{reason: %Reason{} = reason} = item}, prepared ->
           text = Reason.text(reason, until)
-          {{began, %{item | reason: text}}, [{:prepared, reason, text} | prepared]}
+
+          {{began, %{item | reason: Reason.sent(reason, text)}},
+           [{:prepared, reason, text} | prepared]}
 
         entry, prepared ->
           {entry, prepared}
@@ -185,7 +187,7 @@ defmodule Brama.Session.Reporter do
     case attempt(request) do
       {:ok, reply} ->
         Cluster.deliver(reply, Map.new(parts, &{&1.wanted.name, &1.pid}), :sync)
-        if reply["has_quorum"], do: deliver_notes(parts, reply["policy_notes"])
+        if reply["has_quorum"], do: deliver_notes(parts, reply["policy_notes"] || [])
         results = reply["results"] || []
         refused = for {item, %{"error" => %{}}} <- Enum.zip(items, results), do: item
         Cluster.put(in_flight: 0)
@@ -229,10 +231,10 @@ defmodule Brama.Session.Reporter do
   end
 
   defp deliver_notes(parts, notes) do
-    by_name = Enum.group_by(notes || [], &Name.to_wire(Name.from_wire(&1["name"])))
+    by_name = Enum.group_by(notes, &Name.to_wire(Name.from_wire(&1["name"])))
 
     for %{wanted: wanted} = part <- parts, part.declares? or is_map_key(by_name, wanted.name) do
-      send(part.pid, {:notes, wanted.register, notes && Map.get(by_name, wanted.name, [])})
+      send(part.pid, {:notes, wanted.register, Map.get(by_name, wanted.name, [])})
     end
   end
 

@@ -26,8 +26,9 @@ defmodule Brama.Admission.Recorder.Repeats do
     with true <- ordinary?(circuit, permit, outcome),
          reason when reason != nil <- Outcome.unprepared(outcome),
          false <- Recorder.can_stop_calls?(circuit, outcome),
-         %State{} = circuit <- add(circuit, %{outcome | details: %{reason: reason}}) do
-      circuit = State.put_reason(circuit, outcome.reason, reason)
+         outcome = %{outcome | details: %{reason: reason}},
+         %State{} = circuit <- add(circuit, outcome) do
+      circuit = State.put_failure(circuit, outcome)
       {events, circuit} = Recorder.announce(circuit, :failure, outcome, circuit)
       {events ++ [Events.call_stop(circuit.status, :failure, permit.started)], circuit}
     else
