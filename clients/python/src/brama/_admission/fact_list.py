@@ -1,16 +1,6 @@
-"""Groups the failures of one report item by their facts.
+"""Groups the failures of one item by their class and facts.
 
-The *facts* of a failure are what the client has read from its error, such as the HTTP status, the
-provider's code or a database's SQLSTATE. The cluster uses the facts to tell a wrong request, such
-as a declined card, from an outage. The *class* of a failure is the name by which the policy's rules
-know it, such as `timeout` or `CardError`.
-
-The client sends outcomes to the cluster in reports. An *item* is the part of a report that sums up
-calls of one circuit, and can stand for thousands of failures. So failures with the same class and
-the same facts share one *entry* of the item. For example, three declined cards give one entry with
-the class `CardError`, the status 402 and the count 3. An item has at most 16 entries.
-
-See "Facts" in docs/internals/protocol.md.
+See "Items" in docs/internals/mechanisms.md.
 """
 
 from typing import NamedTuple
@@ -20,10 +10,8 @@ from .._outcome.failure import TIMEOUT
 from .._outcome.verdict import MAX_FACTS_BYTES, NO_FACTS, TIMED_OUT, Facts, Failure
 
 _MAX_ENTRIES = 16
-# The largest count or duration that an entry states.
 _MAX_NUMBER = 1_000_000_000
-# A failure with no facts, or with only the fact that the network has failed, gets no entry. The
-# cluster judges it by its class.
+# These get no entry, because the cluster judges them by their class.
 _SILENT = (NO_FACTS, Facts(network=True))
 
 
@@ -83,12 +71,7 @@ class FactList:
         self._entries[key] = _Entry(error_class, facts, count, duration)
 
     def to_json(self, with_load: bool) -> list[Json]:
-        """Returns the entries for a report.
-
-        An entry whose facts add nothing to its class is usually left out. `with_load` says that the
-        circuit is adaptive. The cluster then needs to know how long the failed calls ran, so all
-        entries are sent, each with its duration.
-        """
+        """`with_load` sends all entries, because the cluster then needs their durations."""
         entries = self._entries.values()
         return [entry.to_json(with_load) for entry in entries if with_load or not entry.repeats_the_class()]
 

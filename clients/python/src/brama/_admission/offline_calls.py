@@ -1,18 +1,6 @@
 """Tells the cluster what the calls have shown while the client decided alone.
 
-While a client cannot reach the cluster, it is *offline*, and a breaker in its process decides. That
-*offline breaker* tests the dependency with its own *probes*. These calls have no permission from
-the cluster, so their ordinary report cannot close the cluster's circuit. If no further call came,
-the circuit would stay down although this client has seen the recovery.
-
-So the client remembers when its last successful probe began, when its last failure ended, and how
-many calls have succeeded since. If the cluster returns and its circuit is still open or half-open,
-the client adds one extra entry, an *item*, to its next report. For example, the item says: a probe
-that began 4.2 s ago has succeeded, the last failure was 9.1 s ago, and 17 calls have succeeded. The
-cluster judges whether that closes the circuit.
-
-The item names the circuit's *generation*, a number that rises with each change of its state. All
-methods need the lock of the client. See "Report an offline probe" in docs/internals/protocol.md.
+See "Offline probes" in docs/internals/mechanisms.md. Needs the client's lock.
 """
 
 from collections import Counter
@@ -48,12 +36,7 @@ class OfflineCalls:
         self.probed_at = self.failed_at = self.generation = None
 
     def on_online(self, view: View) -> bool:
-        """Handles the return of the cluster.
-
-        Returns whether an item is due. `view` is the cluster's message about the circuit. The item
-        is due only if the view says open ("none") or half-open ("ask"), and no operator has forced
-        that with a mode. Otherwise the calls are forgotten.
-        """
+        """Returns whether an item is due. A closed circuit or a mode needs none."""
         if not self.has_news() or view.admit not in ("none", "ask") or view.mode_until:
             self.clear()
         elif not self.generation:

@@ -1,50 +1,9 @@
 """The outcomes of one circuit that wait for their report to the cluster.
 
-A client does not report each call. It sums calls up in *items*, the entries of a report. For
-example, the calls F F S F F F S F (F is a failure, S a success) give 6 failures and 2 successes.
-The item also says that it begins with 2 failures (*leading*), that it ends with 1 (*trailing*), and
-that at most 3 came in a row (*longest*). With these numbers, the cluster can count consecutive
-failures across items.
+See "Items" and "Sampling" in docs/internals/mechanisms.md.
 
-A new item begins for another generation, for a probe, and for a failure that counts for another
-rule than the failure before it. At most 128 items wait. Outcomes that are too old to change the
-state, or that find no room, go to the item `old`. That item has generation 0.
-
-Some policies need more than the sums:
-
-- A policy that looks at the last N calls needs their *order*. That is a list with one number for
-  each *run*, a sequence of equal outcomes. The number is 4 times the run's length, plus 1 for
-  failures or 2 for slow calls. So three successes and then two failures are `[4 * 3, 4 * 2 + 1]`,
-  which is `[12, 9]`.
-- A slow call counts twice. The item's `summary` counts it as slow when it becomes slow. The item's
-  `results` count it as a success or a failure when it ends.
-- A failure rate would be too high if it used every report, because failures are reported earlier
-  than successes. So the cluster computes rates only from an item's field `sample`. A regular report
-  fills that field with all calls since the last regular report, which are the *period*. An early
-  report leaves it empty. Despite its name, that field has nothing to do with the sampled calls that
-  are defined below.
-
-Terms:
-
-- A *generation* is a number that the cluster raises with each change of the circuit's state. A call
-  keeps the generation in which it was admitted. Only calls of the current generation can change the
-  state.
-- The *totals* are the circuit's statistics. An outcome that is reported with generation 0 counts
-  only there, and changes no state.
-- A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
-  cluster's permission for one probe.
-- A *regular* report sends the waiting outcomes to the cluster, about once a second. An *early*
-  report goes at once, because an outcome can change a decision.
-- The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for a
-  class, which ignores its failures or counts them separately. All other failures count for the
-  policy's *general rule*.
-- A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`, even
-  if it never ends.
-- A call is *sampled* if the client has chosen it at random for a report at once. A large fleet
-  cannot report every call at once, so the cluster counts its consecutive failures only among the
-  sampled calls.
-
-See "Items" in docs/internals/protocol.md.
+An order has one number for each run: 4 times its length, plus 1 for failures or 2 for slow calls.
+`period` has the calls since the last regular report, for the field `sample`.
 """
 
 import re
@@ -99,14 +58,9 @@ class Tally:
             self._extend_order(code, count)
 
     def extend(self, calls: bytes, error_class: str, with_order: bool) -> None:
-        """Adds many calls at once.
-
-        Each byte of `calls` is `SUCCEEDED` or `FAILED`. All failures have `error_class`. If
-        `with_order` is false, the order is not recorded, and this tally reports none.
-        """
+        """Adds calls that are `SUCCEEDED` or `FAILED`. All failures have `error_class`."""
         counts, size, failures = self.counts, len(calls), calls.count(FAILED)
-        # Splitting at the successes leaves the runs of failures. The first of them continues the
-        # run with which this tally has ended so far.
+        # The first run of failures continues the one with which this tally has ended.
         runs = calls.split(b"\0")
         if not counts["failures"]:
             counts["leading_successes"] += size - len(calls.lstrip(b"\0"))
@@ -143,12 +97,10 @@ class Tally:
 
     def to_json(self, sample: "Tally | None", with_order: bool) -> Json:
         """Returns the fields of an item. `sample` has the calls for the field of that name."""
-        # A node accepts no count above `_MAX_COUNT`.
         summary = Counter({kind: min(count, _MAX_COUNT) for kind, count in self.counts.items() if count})
         fields: Json = {"summary": summary, "classes": self.classes}
         if sample:
             counts = sample.counts
-            # The `+` leaves out the counts that are 0.
             fields["sample"] = +Counter(calls=sample.calls, failures=counts["failures"], slow=counts["slow"])
         # The order describes the period if the item has one, and else the item's own calls.
         ordered = sample or self
@@ -163,29 +115,20 @@ class Tally:
 
 
 class Item:
-    """One entry of a report.
-
-    `generation` is None if the calls were admitted before the cluster had told the client one.
-    `began` is the time of the first outcome. `permit` is set if the item has the outcome of a
-    probe.
-    """
+    """One entry of a report. `generation` is None for calls before the first view."""
 
     def __init__(self, generation: int | None = 0, began: float = inf, permit: str = "") -> None:
         self.generation, self.began, self.permit = generation, began, permit
         # `summary` has all outcomes, but counts a slow call only as slow. `results` has the
         # successes and failures, slow or not. `sampled` has only the sampled calls.
         self.summary, self.results, self.sampled = Tally(), Tally(), Tally()
-        # The facts are what the client has read from the errors, such as a status or a code. The
-        # cluster uses them to tell a wrong request, such as a 404, from an outage.
         self.facts = FactList()
         # Whether the item has a slow call, or the end of one. Only then is `results` reported.
         self.has_slow = False
         # Whether the item takes no further outcome. A probe has an item of its own.
         self.complete = bool(permit)
-        # The last failure, whose reason the item reports.
         self.failure: Failure | None = None
-        # The rule that counts this item's failures. It is a class, a range such as `5xx`, or "" for
-        # the general rule. It is None before the first failure.
+        # The rule that counts the failures, as `View.rule_of` names it. None before the first.
         self.rule: str | None = None
 
     def add(self, kind: Kind, count: int = 1, failure: Failure | None = None, was_slow: bool = False) -> None:
@@ -199,22 +142,17 @@ class Item:
         self.failure = failure or self.failure
 
     def to_json(self, report: Reporting, period: "Item | None") -> Json:
-        """Returns the item as a report has it.
-
-        `report` says which fields the cluster wants. `period` has the calls for `sample`.
-        """
+        """`report` says which fields the cluster wants. `period` has the calls for `sample`."""
         item = self.summary.to_json(period.summary if period else None, report.order)
         if self.has_slow or (period and period.has_slow):
             item["results"] = self.results.to_json(period.results if period else None, report.order)
-        # `consecutive` has the calls among which the cluster counts consecutive failures. It is
-        # needed if the cluster asks for sampling (`report.share`), or if some call was not sampled.
+        # Without sampling, `consecutive` would repeat the summary.
         if self.generation != 0 and (report.share is not None or self.sampled.calls != self.results.calls):
             item["consecutive"] = +self.sampled.counts
         if self.generation is not None:
             item["generation"] = self.generation
         if self.permit:
             item["permit_id"] = self.permit
-        # With `report.load`, the circuit is adaptive, and the cluster wants more of the facts.
         if facts := self.facts.to_json(report.load):
             item["facts"] = facts
         if self.failure:
@@ -223,14 +161,10 @@ class Item:
 
 
 class Outcomes:
-    """The items of one circuit, in their order."""
-
     def __init__(self) -> None:
         self.items: list[Item] = []
-        # The calls of the current generation since the last regular report.
         self.period = Item()
-        # The outcomes that count in the totals only. It holds only sums, so it needs no more memory
-        # however long the cluster is unreachable.
+        # Counts in the totals only. It holds only sums, so an outage does not make it grow.
         self.old = Item()
 
     def is_empty(self) -> bool:
@@ -244,8 +178,6 @@ class Outcomes:
         is_crowded = len(self.items) >= MAX_ITEMS // 2
         if self.items and not permit:
             last = self.items[-1]
-            # An item has room for only a few different facts. A failure with further ones needs a
-            # new item.
             fits = not failure or (last.rule in (None, rule) and last.facts.has_room_for(failure))
             if last.generation == generation and (fits or is_crowded) and not last.complete:
                 return last
@@ -273,18 +205,12 @@ class Outcomes:
             self.old.failure = item.failure or self.old.failure
 
     def take(self, report: Reporting, generation: int | None, regular: bool) -> list[tuple[float, Json]]:
-        """Removes all items, and returns each with the time of its first outcome.
-
-        `generation` is the current one, and `regular` says whether the report is a regular one. If
-        the policy has a rate, a regular report puts the period into the last item of that
-        generation.
-        """
+        """Removes all items, and returns each with the time of its first outcome."""
         items, self.items = self.items, []
         if self.old.summary.counts or self.old.has_slow:
             items.insert(0, self.old)
             self.old = Item()
-        # If the policy has a rate, each item that can change the state gets the field `sample`. All
-        # but one get it empty, so that no call counts twice for the rate.
+        # All items but one get an empty `sample`, so that no call counts twice for a rate.
         periods = {item: Item() for item in items if report.rates and item.generation}
         if regular and self.period.began < inf:
             if report.rates:

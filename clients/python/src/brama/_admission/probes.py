@@ -1,37 +1,10 @@
 """Tracks the probes of this process in one half-open period, and the calls beside them.
 
-A half-open circuit admits one call to test the dependency, the *probe*. Suppose that a program
-starts three calls of the circuit together, and cancels all when one fails. The first becomes the
-probe, the other two are rejected, and so the program cancels the probe. That repeats with each
-probe, and the circuit never closes.
+See "Probes" and "Siblings" in docs/internals/mechanisms.md. All methods but `delays_siblings` need
+the client's lock.
 
-A call that begins before a probe is 100 ms old is a *sibling* of that probe. The cure is that
-siblings wait for the probe's end instead of being rejected. But most programs do not cancel a
-probe, and want their rejections at once. So siblings wait only after the client has seen evidence
-of the problem. There are two kinds:
-
-- Strong evidence: a probe is cancelled within 250 ms after the rejection of a sibling. The client
-  *blames* that rejection, and the siblings of later probes wait. A rejection is not blamed if the
-  program's fallback has answered it, because the caller has then seen no error.
-- Weak evidence: a sibling is rejected and the probe is cancelled, but no rejection is blamed. That
-  can be chance, because a busy process always rejects some sibling. It counts as one *late round*,
-  also if several probes ran at the same time. After three late rounds, the siblings of the next
-  probe wait as a *trial*. If that probe succeeds, the siblings of later probes wait too.
-
-A sibling that has waited for 30 s, or for a quarter of its time, is *overdue*. Rejecting it would
-still cancel the probe. So up to eight overdue siblings of each probe are admitted, and further ones
-keep waiting.
-
-A probe can also make an *inner* call, which is a call of its own circuit. The client admits inner
-calls, but cannot always recognize them. It then rejects the inner call, and the probe fails with
-that rejection. Once that has happened, the client admits all calls while a probe runs.
-
-Each admitted call has a record, its *ticket*. If the cluster has allowed a probe, the ticket has
-the id of that permission, the *permit*. While the cluster cannot decide, the *offline breaker* in
-this process admits probes, which have no permit.
-
-All methods but `delays_siblings` need the lock of the client. See "Probes" in
-docs/internals/protocol.md.
+An inner call in another thread can go unrecognized. Once its rejection has failed a probe, all
+calls pass while a probe runs.
 """
 
 from dataclasses import dataclass
@@ -52,12 +25,9 @@ _MAX_OVERDUE = 8
 class _Probe:
     # Calls that begin before this time are siblings.
     siblings_until: float
-    # The id of the thread that runs the probe.
     thread: int
-    # The number of the round in which the probe began. Probes with one number count as one late
-    # round.
+    # See `LateRounds`.
     round: int
-    # Whether a sibling was rejected.
     lost_a_sibling: bool
     # The time of the last rejection of a sibling whose caller has got an exception.
     raised_at: float
@@ -68,15 +38,13 @@ class _Probe:
 
 class Probes:
     def __init__(self, late_rounds: LateRounds, siblings_wait: bool = False) -> None:
-        # The known probes. One without a permit stays until it ends. One with a permit stays until
-        # the cluster has answered the report of its outcome.
+        # A probe stays until it ends, or with a permit until the answer to its report.
         self.by_ticket: dict[Ticket, _Probe] = {}
         # When the cluster last answered the report of a probe.
         self.answered_at = -inf
         # Whether the siblings of all probes wait, after a blamed rejection or a successful trial.
         self.siblings_wait = siblings_wait
         self._late_rounds = late_rounds
-        # The ticket of the trial: the one probe whose siblings wait because of three late rounds.
         self._trial: Ticket | None = None
         # The times of the last rejection, and of the last one whose caller has got an exception.
         self._rejected_at = self._raised_at = -inf
@@ -84,11 +52,7 @@ class Probes:
         self._hides_calls = False
 
     def begin(self, ticket: Ticket, call: Running, caller: Caller, now: float) -> Ticket:
-        """Remembers an admitted call if it is a probe.
-
-        Returns its ticket. `call` has the state of the call, and `caller` says when it asked for
-        admission. Calls that were rejected since then count as its siblings too.
-        """
+        """Remembers a probe. Calls that were rejected since it asked are its siblings too."""
         if ticket.probe:
             if self._late_rounds.are_enough():
                 self._late_rounds.reset()
@@ -111,14 +75,10 @@ class Probes:
         return not all(probe.ended for probe in self.by_ticket.values())
 
     def delays_siblings(self) -> bool:
-        """Whether the siblings of a running probe or of the next one wait."""
         return self.siblings_wait or self._trial in self.by_ticket or self._late_rounds.are_enough()
 
     def delays(self, caller: Caller) -> bool:
-        """Whether a call is a sibling that must wait for a probe.
-
-        It does not wait if that would block the thread in which the probe runs.
-        """
+        """Whether a call is a sibling that must wait. It must not block its probe's thread."""
         return any(probe.ended or probe.thread != caller.blocks for probe in self._awaited_by(caller))
 
     def passes_overdue(self, caller: Caller) -> bool:
@@ -160,11 +120,7 @@ class Probes:
                 probe.raised_at = max(probe.raised_at, call.rejected_at)
 
     def on_end(self, call: Running, now: float) -> None:
-        """Draws the conclusion from the end of a probe.
-
-        A cancelled probe can blame a rejection, or count as a late round. A probe that has
-        succeeded or failed sets the count of late rounds to zero.
-        """
+        """A cancelled probe can blame a rejection, or count as a late round."""
         if not (probe := self.by_ticket.get(call.ticket)):
             return
         probe.ended = True
@@ -181,7 +137,6 @@ class Probes:
             del self.by_ticket[call.ticket]
 
     def on_answer(self, permit: str, now: float) -> None:
-        """Forgets the probe with this permit, because the cluster has answered its report."""
         self.by_ticket = {
             ticket: probe for ticket, probe in self.by_ticket.items() if ticket.permit != permit
         }

@@ -1,13 +1,7 @@
 """Logs when this process starts and stops rejecting the calls of a circuit.
 
-In an outage, a process can reject thousands of calls a second, so a line for each would flood the
-log. A circuit gets one line when its rejections begin, and one when they end. It gets at most one
-such pair in 10 s.
-
-The *line budget* of a client is 20 lines in each *period* of 10 s, for all its circuits together. A
-circuit that gets a line is *named*. When the budget is used up, further circuits are only
-*counted*. For example, if 50 circuits open at once, the log names 20. At the end of the period, it
-says "30 more circuits reject calls".
+A circuit gets at most one such pair of lines in a period. When the lines of a period are used up,
+further circuits are only counted: "30 more circuits reject calls".
 
 A log handler is code of the program, and must not run under the client's lock. So `note` and
 `check` only queue lines, and `write` logs them later.
@@ -37,11 +31,8 @@ class Mutex(Protocol):
 
 @dataclass(eq=False, slots=True)
 class Rejections:
-    """The rejections of one circuit."""
-
     circuit: str
-    # The cause of the last rejection, such as "open", and its explanation. None while the circuit
-    # admits all calls.
+    # The cause of the last rejection and its explanation. None while all calls are admitted.
     cause: tuple[str, str] | None = None
     # This process's recent failure. By default, only the log has its text.
     failure: Failure | None = None
@@ -57,11 +48,7 @@ class RejectionLog:
     """`note` and `check` need the lock of the client. `write` must not have it."""
 
     def __init__(self, wake: Callable[[], None], writer: Mutex) -> None:
-        """Makes an empty log.
-
-        A background thread calls `check` and `write` at the time `due_at`. `wake` tells that thread
-        that this time has become earlier. `writer` is the lock that lets only one thread write.
-        """
+        """`wake` tells a background thread that `due_at` has become earlier."""
         self.due_at = inf
         self._wake = wake
         self._lines: deque[tuple[int, str, tuple[object, ...]]] = deque()
@@ -70,8 +57,7 @@ class RejectionLog:
         self._waiting: dict[Rejections, None] = {}
         # The lines that are left in this period, and the end of the period.
         self._room, self._period_until = 0, -inf
-        # How many circuits got no line in this period. The key True counts those that have begun to
-        # reject calls, and False those that admit calls again.
+        # The circuits without a line in this period. True counts those that reject calls.
         self._counts = Counter[bool]()
 
     def note(self, rejections: Rejections, cause: tuple[str, str] | None, now: float) -> None:
@@ -90,11 +76,7 @@ class RejectionLog:
             self._update(rejections, now)
 
     def write(self) -> None:
-        """Logs the queued lines.
-
-        Only one thread writes at a time, so that the lines keep their order. Another thread does
-        not wait for it, and leaves its own lines to that thread.
-        """
+        """Logs the queued lines. To keep their order, a second thread leaves them to the first."""
         while self._lines and self._writer.acquire(blocking=False):
             try:
                 while self._lines:
@@ -108,9 +90,8 @@ class RejectionLog:
         self._begin_period(now)
         if (rejects := rejections.cause is not None) == rejections.logged:
             return
-        # A line waits in two cases. The circuit rejects calls again within 10 s. Or a named circuit
-        # admits calls again, and the budget is used up. Merely counting that circuit would leave
-        # "rejects calls" as its last line.
+        # The end of a named circuit waits for room. Merely counting it would leave "rejects calls"
+        # as its last line.
         if now < rejections.quiet_until or (not rejects and rejections.named and not self._room):
             self._waiting[rejections] = None
             self._check_at(max(rejections.quiet_until if rejects else self._period_until, now + _CHECK_GAP))

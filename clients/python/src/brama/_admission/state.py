@@ -1,41 +1,6 @@
-"""Knows what decides about one circuit's calls in this process.
+"""Knows what decides about a circuit's calls: a mode, the offline breaker, a hold or the view.
 
-Usually the cluster's view decides about calls. This module knows when something else does:
-
-- A *hold* begins when this client alone has had enough failures in a row to open the circuit, by
-  default five. New calls then wait until the cluster has answered the report of these failures.
-  Without the hold, a busy process could make thousands of further calls in that time.
-- The *offline breaker* is an ordinary circuit breaker in this process. It decides while the client
-  or the circuit is offline, and while the cluster does not have the circuit. It also takes over
-  from a hold whose report has had no answer, by default after 1 s.
-- A *suspension* is the cluster's order that this client alone rejects its calls, because only they
-  fail. The offline breaker then opens, and decides until one of its probes succeeds.
-
-A mode wins over all three. For example, an operator has forced the circuit open for ten minutes,
-and the cluster then fails. Calls are rejected until the mode ends, and only then does the offline
-breaker decide.
-
-Terms:
-
-- A *view* is the cluster's message about one circuit. It tells the client whether to admit calls,
-  and when to report their outcomes.
-- A *generation* is a number that the cluster raises with each change of the circuit's state. A call
-  keeps the generation in which it was admitted. Only calls of the current generation can change the
-  state.
-- A *ticket* is the record that a call gets when it is admitted. The client needs it to count the
-  call's outcome.
-- A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
-  cluster's permission for one probe.
-- A *mode* is an operator's order that overrules the policy, such as `forced_open`. A node has a
-  *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
-  without a quorum, and can be out of date. The client obeys it only if it finds no node with a
-  quorum.
-- A client is *offline* when it has had no working cluster for some time, by default 3 s. A single
-  circuit is also offline when its requests for permits have had no answer for that time.
-- A client is *alone* if it has no cluster to report to. Either the program has closed it, or it is
-  *standalone*, which means that it was set up without a cluster.
-
-All methods need the lock of the client.
+See "Offline breaker" and "Heard modes" in docs/internals/mechanisms.md. Needs the client's lock.
 """
 
 from dataclasses import dataclass
@@ -58,8 +23,6 @@ class Run:
 
     began: float
     failures: int = 0
-    # How many of these failures the client has not chosen at random for a report at once. In a
-    # large fleet, the cluster counts only the chosen ones as consecutive.
     unsampled: int = 0
 
 
@@ -68,7 +31,6 @@ class Hold:
     """A hold. If it still lasts at the time `until`, an open offline breaker takes over."""
 
     until: float
-    # The reason of the last failure, which rejections state.
     reason: str
     # Whether the failures have been sent, so that the next answer ends the hold.
     sent: bool = False
@@ -76,46 +38,33 @@ class Hold:
 
 class State:
     def __init__(self, shared: Shared, name: Json, view: View) -> None:
-        # `_trusted` is the last view from a node with a quorum. `view` is the one that calls obey.
-        # The two are the same, unless the client obeys a heard mode or has heard that a mode was
-        # lifted. `view` is then a copy of `_trusted` with that change.
+        # `_trusted` is the last view with a quorum. Calls obey `view`, which can be a copy of it
+        # with a heard mode.
         self.view = self._trusted = view
         # The newest view from a node without a quorum, if it is newer than `_trusted`.
         self.heard: View | None = None
         # The heard view that the client obeys, or None.
         self._obeyed: View | None = None
-        # When the cluster wants reports.
         self.report = Reporting({})
-        # Whether `report` came on a stream, a lasting connection on which a node sends each changed
-        # view at once. The answers to other requests then do not replace it.
+        # Whether `report` came on a stream.
         self.streamed = False
         # The ticket of the ordinary calls of the current generation.
         self.ticket = Ticket(None, "")
-        # Counts how often a probe was cancelled long after a call beside it was rejected. After
-        # three such rounds, the calls beside the next probe wait instead. The count lasts across
-        # generations, while `probes` is made anew for each.
+        # This lasts across generations, while `probes` is made anew for each.
         self._late_rounds = LateRounds()
-        # The probes of this process in the current generation.
         self.probes = Probes(self._late_rounds)
-        # Gives the time to retry to a call that is rejected after the open period has ended. That
-        # time grows while callers keep returning.
         self.advice = Advice()
         # From this time on, the client is offline. It is infinite while a node works.
         self.offline_at = -inf if shared.alone else inf
         # When this circuit alone goes offline, because its requests for permits get no answer.
         self.unanswered_at = inf
         self.breaker: OfflineBreaker | None = None
-        # A simulated breaker that sees only this client's calls, and rejects none. It says how soon
-        # the offline breaker probes if something other than its own count of failures has opened
-        # it.
         self.own_breaker = OwnBreaker()
-        # The consecutive failures for each rule of the policy. A rule for one kind of failure has a
-        # name such as `timeout` or `5xx`. The name "" stands for all other failures.
+        # The keys are those of `View.rule_of`.
         self.runs: dict[str, Run] = {}
         self.hold: Hold | None = None
         self.suspended = False
-        # The revision of the last suspension, so that each is obeyed once. A revision is a position
-        # in the cluster's log of events, so a higher one is newer.
+        # The revision of the last suspension, so that each is obeyed once.
         self.last_suspension = 0
         self._shared, self._name = shared, name
 
@@ -139,15 +88,10 @@ class State:
         if self.heard and now >= self.offline_at:
             self.obey_newest_mode(now)
         view, hold = self.view, self.hold
-        # The view cannot decide if the cluster does not have the circuit (`missing`). Nor can a
-        # copy that was made for a heard mode (`only_mode`), once that mode has ended.
         lacks_view = (view.missing or view.only_mode) and now >= view.mode_until
         if not (lacks_view or self.is_offline(now) or self.suspended or (hold and now >= hold.until)):
             self.breaker = None
         elif not self.breaker:
-            # A new breaker begins open if a hold has begun, or if the last view says open ("none")
-            # or half-open ("ask") without a mode. `inherit` opens it until the given time.
-            # Otherwise it begins closed.
             self.breaker = OfflineBreaker(self._on_offline_change, self._late_rounds)
             if hold:
                 self.breaker.inherit(
@@ -159,8 +103,6 @@ class State:
 
     def _on_offline_change(self, previous: str, state: str, reason: str | None) -> None:
         self._on_new_state(state)
-        # This tells the program's listeners, but only if the client is alone. Other clients get the
-        # cluster's events.
         self._shared.announce(self._name, previous, state, reason)
 
     def _on_new_state(self, state: str) -> None:
@@ -185,8 +127,6 @@ class State:
             self.ticket, self.probes = ticket, Probes(self._late_rounds)
             self._on_new_state(view.state)
             if view.admit == "all":
-                # The cluster has closed the circuit, so this client's earlier failures no longer
-                # count.
                 self.own_breaker.close()
         # A new generation or a mode is a newer decision than all that this client has made itself.
         if renewed or view.mode_until:
@@ -207,10 +147,7 @@ class State:
                 self.obey_newest_mode(now)
 
     def obey_newest_mode(self, now: float) -> None:
-        """Obeys the newest heard view, because no node with a quorum was found.
-
-        Only its mode is used. If it has none, that lifts the mode of the current view.
-        """
+        """Obeys the mode of the newest heard view. A view without one lifts the known mode."""
         if not (newest := self.heard) or newest is self._obeyed:
             return
         self._obeyed = newest
@@ -218,28 +155,21 @@ class State:
             self.end_hold()
             self.breaker, self.suspended = None, False
         if has_mode or self.view.mode_until:
-            # The tag identifies the known view, so that a node can leave out an unchanged one.
-            # Clear it, so that the next node with a quorum sends the whole view.
+            # So the next node with a quorum sends the whole view.
             self._trusted.tag = ""
             self.view = self._trusted.with_mode_of(newest)
 
     def confirm_view(self, revision: float) -> bool:
-        """Notes that a node with a quorum has confirmed `_trusted` up to `revision`.
-
-        A heard view that is no newer than that is dropped. Returns whether no heard view is left.
-        """
+        """Drops a heard view that is no newer than `revision`. Returns whether none is left."""
         if self.heard and revision >= self.heard.revision:
             self.view, self.heard, self._obeyed = self._trusted, None, None
         return not self.heard
 
     def obey(self, suspension: Json, now: float) -> None:
         """Begins a suspension, if it names a session of this client and is new."""
-        # A session is the random id under which a client reports.
         named = any(session in suspension.get("sessions", ()) for session in self._shared.sessions)
         if named and suspension["revision"] != self.last_suspension:
             self.suspended, self.last_suspension = True, suspension["revision"]
-            # A suspension means that this client's own calls fail, so the simulated breaker opens
-            # too.
             self.own_breaker.open(self.view.offline, now)
             if breaker := self.offline_breaker(now):
                 until = now + seconds(suspension, "remaining_ms", inf)

@@ -1,22 +1,9 @@
 """A cheap way to count the calls that follow a failure.
 
-Counting an outcome in full, on the *general path*, updates several sets of counters. That is too
-slow if a dependency fails thousands of times a second while its circuit stays closed. So after one
-failure has taken the general path, a *streak* stores the next calls as one byte each. For example,
-a 503 is followed by 300 successes and 40 more 503s, which are 340 bytes. The class `Recorder` later
-adds these calls to the *item* of the first failure, which is its entry in the next report to the
-cluster.
-
-A call takes the general path again if it can change a decision or needs a report:
-
-- It fails in another way than the first failure, for example with another status or error code.
-- Its error says when to try again, as a `Retry-After` does.
-- It completes a run. A *run* is a sequence of consecutive failures of this client, and is complete
-  when it is long enough to open the circuit.
-- It is *sampled*: the client has chosen it at random for a report at once.
-- The streak is full.
-
-All methods need the lock of the client.
+The general path is too slow if a dependency fails thousands of times a second while its circuit
+stays closed. So after one failure has taken it, a streak stores the next successes and equal
+failures as one byte each. `Recorder` later adds them to that failure's item. Needs the client's
+lock.
 """
 
 from .._outcome.verdict import Failure
@@ -59,21 +46,13 @@ class Streak:
         self.calls = bytearray()
         # When the streak's last failure ended. `failure` is always the latest failure.
         self.failed_at: float | None = None
-        # `ticket` is the record that all ordinary calls get at their admission, until the circuit's
-        # state changes. Only calls with this ticket may join the streak.
         self.item, self.failure, self.ticket = item, failure, state.ticket
-        # What the cluster wants reported.
         self.report: Reporting = state.report
-        # A policy can count some kinds of failures separately, each by its own rule. `_runs` has a
-        # run for each rule, and `_rule` names the one to which the streak's failures belong.
         self._runs, self._rule = state.runs, item.rule or ""
         self._limit, self._room, self._shares = limit, room, shares
 
     def add_success(self, draw: float) -> bool:
-        """Stores a success, or returns false if it must take the general path.
-
-        `draw` is random, from 0 to 1, and decides whether the call is sampled.
-        """
+        """Stores a success, or returns false if it must take the general path."""
         if draw < self._shares[SUCCEEDED] or len(self.calls) >= self._room:
             return False
         self.calls.append(SUCCEEDED)

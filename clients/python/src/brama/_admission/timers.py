@@ -1,18 +1,9 @@
 """Counts the calls of one circuit that become slow or time out while they still run.
 
-A call that hangs would otherwise never count, although it is the clearest sign of trouble. So the
-client watches two times of a running call:
+A call that hangs would otherwise never count. `fail_at` is for code that the client cannot
+interrupt. A stall delays both times: see "Stalls" in docs/internals/mechanisms.md.
 
-- At `slow_at`, the call has passed the policy's `slow_call_duration`, and counts as *slow*.
-- At `fail_at`, it has passed its timeout, and counts as a failure. This is for code that the client
-  cannot interrupt, such as a blocking function. The code keeps running.
-
-A *stall* is a time in which the process did not run, as in a long garbage collection. It is not the
-dependency's fault, so its length is added to both times. For example, `slow_call_duration` is 1 s,
-and the process stalls for 0.4 s during a call. That call becomes slow after 1 + 0.4 = 1.4 s.
-
-`Timers` has no thread of its own. Through `work_queue`, it asks a background thread of the client
-to have `check_all` called at the next such time. All methods need the lock of the client.
+A background thread runs `check_all` when the work queue says so. Needs the client's lock.
 """
 
 from math import inf
@@ -32,7 +23,6 @@ _RECHECK = 0.01
 
 class Timers:
     def __init__(self, shared: Shared, key: Key, recorder: Recorder) -> None:
-        """`key` names the circuit. `recorder` counts its outcomes for the cluster."""
         # No watched call becomes slow or times out before this time.
         self.next_at = inf
         self._shared, self._key, self._recorder = shared, key, recorder

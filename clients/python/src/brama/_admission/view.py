@@ -1,48 +1,7 @@
-"""The view of a circuit: what the cluster tells this client to do.
+"""What the cluster tells this client to do with a circuit.
 
-The rules of a policy run in the cluster. A client gets only their result, the *view*. Its field
-`admit` says what to do with a call:
-
-- `all`: admit it, unless a ramp or shedding rejects it.
-- `none`: reject it, because the circuit is open.
-- `ask`: ask the cluster for permission, because the circuit is half-open.
-- `missing`: decide without the cluster, which does not have this circuit.
-
-The view also says when to report outcomes, and how to decide if the cluster becomes unreachable.
-
-A node sends durations and no times of day, because the clocks of machines differ. For example, it
-sends `none` with a `retry_after_ms` of 40,000. The client turns that into a time of its own clock,
-40 s after the view's arrival.
-
-In this module, durations are in seconds, and times are those of the client's monotonic clock. A
-time that never comes, and a threshold that is turned off, are infinity.
-
-Terms:
-
-- A *generation* is a number that the cluster raises with each change of the circuit's state. A call
-  keeps the generation in which it was admitted. Only calls of the current generation can change the
-  state.
-- A *mode* is an operator's order that overrules the policy, such as `forced_open`. A node has a
-  *quorum* while it is in touch with a majority of the nodes. A *heard* mode comes from a node
-  without a quorum, and can be out of date. The client obeys it only if it finds no node with a
-  quorum.
-- A *ramp* is a time after the circuit has closed, in which it admits a rising fraction of the
-  calls.
-- *Shedding* is how an adaptive circuit rejects calls without opening. It admits only a fraction of
-  the calls, or sets a *limit* on how many run at a time.
-- The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for a
-  class, which ignores its failures or counts them separately. All other failures count for the
-  policy's *general rule*.
-- A *hold* begins when this client alone has had enough failures in a row to open the circuit. New
-  calls then wait until the cluster has answered the report of these failures.
-- The *offline breaker* is an ordinary circuit breaker in this process. It decides about calls while
-  the cluster cannot. It also decides during a *suspension*, which is the cluster's order that this
-  client alone rejects its calls, because only they fail.
-- A call is *sampled* if the client has chosen it at random for a report at once. A large fleet
-  cannot report every call at once, so the cluster counts its consecutive failures only among the
-  sampled calls.
-- A *regular* report sends the waiting outcomes to the cluster, about once a second. An *early*
-  report goes at once, because an outcome can change a decision.
+See "Gates and views" in docs/internals/mechanisms.md. Durations are in seconds, and times are those
+of the client's clock. A time that never comes, and a threshold that is off, are infinity.
 """
 
 import re
@@ -61,41 +20,29 @@ class Reporting:
     """When and how the cluster wants outcomes reported."""
 
     def __init__(self, report: Json) -> None:
-        # Whether each failure is reported at once.
+        # What is reported at once: each failure, the next success, a call that becomes slow, and a
+        # failure with a time to retry.
         self.failures = bool(report.get("failures"))
-        # Whether the first success after this view is reported at once.
         self.next_success = bool(report.get("next_success"))
-        # Whether a call is reported at once when it becomes slow.
         self.slow_calls = bool(report.get("slow_calls"))
-        # Whether a failure is reported at once if its error says when to try again.
         self.retry_after = bool(report.get("retry_after"))
-        # The fraction of the successes that are sampled. None means that the client does not
-        # sample, and all calls count for consecutive failures.
+        # The share of the successes that are sampled. With None, all calls count as sampled.
         self.share = float(report["share"]) if "share" in report else None
         # Failures are sampled this many times as often.
         self.failure_factor = float(report.get("failure_factor", 0)) or 1
-        # In a quick series of failures, too few might be sampled to open the circuit. So if the N
-        # failures that begin a hold all come within N times this duration, they all count as
-        # sampled.
+        # A run whose failures are on average this close counts as sampled.
         self.burst = seconds(report, "burst_ms")
         # The most seconds, and the most calls, between two regular reports.
         self.every = seconds(report, "every_ms") or inf
         self.every_calls = int(report.get("every_calls", 0)) or inf
-        # Whether regular reports must state all calls since the last one, for a failure rate.
+        # What reports must state: the field `sample`, the load, and the order of the outcomes.
         self.rates = bool(report.get("rates"))
-        # Whether reports must state the number of running calls, and the durations of calls.
         self.load = bool(report.get("load"))
-        # Whether reports must state the order of the outcomes.
         self.order = bool(report.get("order"))
 
 
 class OfflineRules:
-    """The rules of the offline breaker.
-
-    It opens after `failures` failures in a row. It also opens if it has seen at least `min_calls`
-    calls in the last `window` seconds, and the fraction `rate` of them has failed. A `rate` of 0
-    turns that rule off. The breaker stays open for `open` seconds.
-    """
+    """The rules of the offline breaker. A `rate` of 0 is off, and `open` is the open period."""
 
     def __init__(self, rules: Json) -> None:
         self.failures = int(rules.get("failures", 0)) or inf
@@ -107,67 +54,50 @@ class OfflineRules:
 
 class View:
     def __init__(self, view: Json, now: float) -> None:
-        # Identifies the content, so that a node need not send an unchanged view again.
         self.tag: str = view.get("tag", "")
-        # A position in the cluster's log of events. Of two views, the one with the higher revision
-        # is newer.
         self.revision = int(view.get("revision", 0))
         self.admit: str = view.get("admit", "missing")
         self.missing = self.admit not in ("all", "none", "ask")
         self.state: str = "closed" if self.missing else view.get("state", "closed")
         self.generation = None if self.missing else int(view.get("generation", 0))
-        # Why the circuit is open. Rejections state it.
         self.reason: str | None = view.get("reason")
         # When the open period ends.
         self.retry_at = now + seconds(view, "retry_after_ms", inf)
         # The end of the mode, or 0 without one.
         self.mode_until = now + seconds(view["mode"], "remaining_ms", inf) if "mode" in view else 0
-        # Whether this view is a copy that `with_mode_of` has made. Such a copy is valid only while
-        # its mode lasts. After that, the offline breaker decides.
+        # Marks a copy from `with_mode_of`, which is valid only while its mode lasts.
         self.only_mode = False
-        # A view with `shedding` also has a ramp, but only for older clients that know no shedding.
+        # A node sends an endless ramp with a shedding, which must not apply twice.
         ramp = {} if "shedding" in view else view.get("ramp", {})
-        # When the ramp began and when it ends. It always admits at least the fraction `ramp_min`.
         self.ramp_from = now - seconds(ramp, "elapsed_ms")
         self.ramp_until = self.ramp_from + seconds(ramp, "total_ms")
         self.ramp_min = float(ramp.get("min", 0))
         shedding = view.get("shedding")
         # The fraction of the calls that shedding admits, or None without shedding.
         self.shed_share = float(shedding.get("share", 0)) if shedding is not None else None
-        # Why the circuit sheds calls.
         self.shed_reason: str | None = (shedding or {}).get("reason")
-        # The details of a rejection by shedding or by the limit. Older nodes do not send them.
         rejection = view.get("rejection", {})
         # The reason that such a rejection states: that of the last failure, or else `shed_reason`.
         self.shed_failure: str | None = rejection.get("reason", self.shed_reason)
-        # A rejected call is told to retry after about `shed_wait`. Each further one is told
-        # `shed_spacing` more, so that they return one after another. When that addition exceeds
-        # `max_backlog`, it begins again at 0.
+        # The base time, the spacing and the longest backlog.
         self.shed_wait = seconds(rejection, "retry_after_ms")
         self.shed_spacing = seconds(rejection, "spacing_ms")
         self.max_backlog = seconds(rejection, "max_backlog_ms")
-        # Whether the dependency is down. An adaptive circuit then stays closed, but admits only a
-        # trickle of calls.
+        # Whether the shedding is a stop.
         self.down = bool(rejection.get("down"))
-        # The limit on running calls, as the node has sent it, or None.
         self.limit: Json | None = view.get("limit")
         # A call that runs for this many seconds counts as slow. 0 means that no call does.
         self.slow = seconds(view, "slow_ms")
         # How many failures in a row begin a hold, among those that count for the general rule.
         self.hold_after = int(view.get("hold_after", 0)) or inf
         classes = view.get("classes", {}).items()
-        # The names of the rules that ignore their failures.
         self.ignored = {name for name, rule in classes if rule.get("ignored")}
         # For each rule of a class: how many of its failures in a row begin a hold.
         self.class_limits = {name: int(rule.get("hold_after", 0)) or inf for name, rule in classes}
         self.offline = OfflineRules(view.get("offline", {}))
 
     def with_mode_of(self, other: "View") -> "View":
-        """Returns a copy of this view that obeys the mode of `other`.
-
-        `other` comes from a node without a quorum. If it has no mode, the copy has none either. The
-        copy has no ramp and no shedding.
-        """
+        """A copy without a ramp or a shedding that obeys the mode of `other`, or lifts its own."""
         view, source = copy(self), other if other.mode_until else View({"admit": "all"}, 0)
         view.admit, view.state, view.reason = source.admit, source.state, source.reason
         view.retry_at, view.mode_until = source.retry_at, source.mode_until
@@ -176,10 +106,7 @@ class View:
         return view
 
     def rule_of(self, error_class: str) -> str:
-        """The name of the rule that counts the failures of a class.
-
-        That is the class itself, a range such as `5xx`, or "" for the general rule.
-        """
+        """The rule that counts a class: the class itself, a range such as `5xx`, or else ""."""
         rules = self.class_limits
         if rules and error_class not in rules and _STATUS.fullmatch(error_class):
             error_class = f"{error_class[0]}xx"
@@ -195,24 +122,18 @@ class View:
 
 
 def offline_view(policy: Json, defaults: Json, standalone: bool = False) -> Json:
-    """Returns the offline breaker's rules for a circuit that the cluster does not have.
-
-    The options of the declared `policy` come first. `defaults` are the cluster's values for the
-    options that the policy does not set. The result has the form of a view from a node.
-    """
+    """The view of a missing circuit, with the rules of `policy` over the cluster's `defaults`."""
     rules = {"failures": 5, "rate": 0, "min_calls": 20, "window_ms": 10_000, "open_ms": 60_000} | defaults
     # For each option of a policy, the name of the offline breaker's rule that it sets.
     own = {"max_attempts": "failures", "failure_rate_threshold": "rate", "minimum_calls": "min_calls"}
     rules |= {rule: policy[option] for option, rule in own.items() if option in policy}
     window = policy.get("window", {})
     rules["window_ms"] = window.get("ms", rules["window_ms"])
-    # A window of the last N calls never has more than N. `OFF` is a number so high that it stands
-    # for no limit.
+    # A window of the last N calls never has more than N.
     rules["min_calls"] = min(rules["min_calls"], window.get("calls", OFF))
     if "expiry" in policy:
         rules["open_ms"] = policy["expiry"].get("ms", inf)
-    # A standalone client is set up to work without any cluster, as in tests. It ignores the options
-    # that are read from `further`.
+    # A standalone client ignores the options that need a cluster.
     further = {} if standalone else policy
     # The offline breaker has only one count, so the lower of the two thresholds opens it.
     rules["failures"] = min(rules["failures"] or OFF, further.get("failure_count_threshold") or OFF)

@@ -1,19 +1,7 @@
-"""The work that circuits ask of the client's background threads.
+"""The work that circuits ask of the client's background threads. Equal requests merge.
 
-A guarded call must not do I/O with the cluster. So a circuit only notes here what it needs, and
-wakes one of two threads:
-
-- The *reporter* sends the outcomes of calls to the cluster, and runs the circuits' timers.
-- The *requester* fetches views and permits. A *view* is the cluster's message that says whether to
-  admit a circuit's calls. A *permit* allows one call of a half-open circuit.
-
-The reporter sends a *regular* report about once a second. It sends an *early* report at once when a
-circuit asks for one with `hurry`. Equal requests merge. For example, 100 failures of one circuit
-call `hurry` 100 times before the reporter runs, and the reporter sends one report.
-
-A `key` names a circuit.
-
-All methods need the lock of the client.
+The reporter sends outcomes, and runs the circuits' timers. The requester fetches views and permits.
+Needs the client's lock.
 """
 
 import os
@@ -29,12 +17,10 @@ class WorkQueue:
         self, regular_at: float, wake_reporter: Callable[[], None], wake_requester: Callable[[], None]
     ) -> None:
         self._wake_reporter, self._wake_requester = wake_reporter, wake_requester
-        # The circuits to report now. The value says whether the report counts as a regular one. The
-        # cluster computes failure rates only from regular reports.
+        # The circuits to report now. The value says whether the report is a regular one.
         self.due: dict[Key, bool] = {}
         # Whether a busy node may delay that report for a moment. All requests must have allowed it.
         self.can_wait = True
-        # When the next regular report is due.
         self.regular_at = regular_at
         # For each circuit, when the reporter must run its timers, which `Gate.check` does.
         self.checks: dict[Key, float] = {}
