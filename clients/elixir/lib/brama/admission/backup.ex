@@ -1,25 +1,13 @@
 defmodule Brama.Admission.Backup do
   @moduledoc false
-  # What a circuit's process needs to begin, and to go on after a crash.
-  #
-  # Each circuit has one process in this VM. If that crashes, the policy and the options that the
-  # program has registered would be lost with it. So the process keeps a copy in an ETS table that
-  # outlasts it, and its successor begins from that copy.
+  # What the program has declared about a circuit. It is kept in ETS, so that the circuit's process
+  # can go on after a crash.
 
   alias Brama.{Policy, Status}
   alias Brama.Admission.OfflineBreaker
   alias Brama.Base.{CallOptions, Name}
 
-  # The fields:
-  #   - `status`: the circuit's state and figures, as `Brama.status/2` returns them.
-  #   - `options`: the default options of its calls, such as a timeout.
-  #   - `declared`: the program has called `Brama.register/2`. It is false if only the first call of
-  #     a guarded function has created the circuit.
-  #   - `follows`: the program has set `follow_deployment`, so its policy replaces the one that the
-  #     cluster has.
-  #   - `breaker`: the state of the breaker, if the client is *standalone*, which means that it
-  #     works without any cluster. Otherwise it is `nil`, because the successor gets the state from
-  #     the cluster.
+  # Only a standalone client keeps its `breaker`. Any other gets the state from the cluster.
   defstruct [:name, :status, :policy, :options, :breaker, declared: false, follows: false]
 
   @type t :: %__MODULE__{

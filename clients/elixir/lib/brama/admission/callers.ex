@@ -1,21 +1,11 @@
 defmodule Brama.Admission.Callers do
   @moduledoc false
-  # Records which guarded calls run in each process.
+  # Records which guarded calls run in each process. So an inner call finds its outer call, and the
+  # call of a killed process gets its end.
   #
-  # The client needs that for two purposes. If a process is killed during a call, somebody else must
-  # count the end of that call. And a call must find the calls around it: for example, a guarded
-  # function starts a task, which calls the same circuit. An adaptive circuit limits how many calls
-  # run, and each takes one *slot*. The task's call must share the slot of the function.
-  #
-  # So the calls of a process are in its dictionary, and in an ETS table that outlasts it. Each call
-  # is recorded as its `Brama.Permit`, the struct that an admitted call gets. At its first call, a
-  # process asks the server `Brama.Callers` to monitor it. Its later calls send no message.
-  #
-  # Each circuit also has a process, which monitors some calls itself, such as those that can become
-  # slow. Such a call is recorded here only if it has a slot, which the calls inside it must find.
-  #
-  # A program can ask `Brama.available?/2` before it makes a call. A positive answer takes a slot,
-  # which the process *holds* until that call begins. Held slots are recorded here too.
+  # The calls of a process are in its dictionary, and in an ETS table that outlasts it. Only its
+  # first call sends a message, which asks for a monitor. A call that the circuit's process monitors
+  # is recorded only if it has a slot.
 
   alias Brama.Permit
 
@@ -78,10 +68,7 @@ defmodule Brama.Admission.Callers do
     ArgumentError -> []
   end
 
-  @doc """
-  Records that this process holds a slot from `Brama.available?/2`, or with `nil` that it no longer
-  does. The exit of the process then frees the slot.
-  """
+  @doc "Holds a slot from `Brama.available?/2` until the call begins. `nil` ends that."
   @spec hold(Brama.Base.Name.t(), Permit.t() | nil) :: term()
   def hold(name, permit) do
     held = Process.get(:brama_held, %{})
@@ -90,11 +77,7 @@ defmodule Brama.Admission.Callers do
     if !Process.put(:brama_held, held), do: send({@monitor, node()}, {:monitor, self()})
   end
 
-  @doc """
-  The *starter* of this process: the process that has started it as a `Task`, or else the one that
-  has spawned it. If this process exits and its starter is gone too, its calls count as cancelled
-  and not as failed.
-  """
+  @doc "The process that has started this one as a `Task`, or else the one that has spawned it."
   @spec starter() :: pid() | nil
   def starter do
     List.first(Process.get(:"$callers", [])) ||

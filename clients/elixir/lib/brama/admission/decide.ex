@@ -1,56 +1,12 @@
 defmodule Brama.Admission.Decide do
   @moduledoc false
-  # Decides whether a call is admitted, is rejected, or waits. Each circuit has a process, in which
-  # this code runs. Most callers never ask that process, because they can read their answer from
-  # ETS. This module gets the others: calls that wait, probes, calls inside a probe, and calls of a
-  # circuit that admits only a part of them.
+  # Decides whether a call is admitted, is rejected, or waits. See "Decide" in
+  # docs/internals/mechanisms.md.
   #
-  # Calls are decided from memory, by the circuit's *view*: what a node of the cluster last told
-  # this client to do. The view says to admit all calls, to admit none, or to ask for a permit. Nine
-  # checks run in a fixed order, and the first that admits or rejects the call ends the decision.
-  # The comments below have the numbers of the checks:
-  #   - 1. A call that begins inside a probe of the same circuit is admitted.
-  #   - 2. If there is no current view, the call waits for one.
-  #   - 3. If the offline breaker is in use, it decides.
-  #   - 4. During a hold, the call waits.
-  #   - 5. An open circuit rejects the call.
-  #   - 6. A half-open circuit admits the call only with a permit.
-  #   - 7. Shedding or the limit of an adaptive circuit can reject the call.
-  #   - 8. A ramp can reject the call.
-  #   - 9. Otherwise the call is admitted.
-  #
-  # A call can have to wait for the cluster, but it must keep most of its time. So it waits for at
-  # most a tenth of its timeout for a view or for the end of a hold, and a quarter for a permit.
-  # With a timeout of 200 ms, these are 20 ms and 50 ms. No such wait is longer than the acquire
-  # timeout, a setting that is 1 s by default.
-  #
-  # Waiting callers form a queue. `enqueue/3` adds one, `serve/1` answers those that can be decided,
-  # and `waited/2` handles the end of a wait. `Permits`, `Probes` and `Siblings` share the struct of
-  # this module.
-  #
-  # Terms:
-  #   - circuit: each circuit has one process in this VM. The argument `circuit` is the state of
-  #     that process, a `Brama.Admission.State`.
-  #   - gate: the row in ETS from which callers read a circuit's decision, without a message to the
-  #     circuit's process.
-  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. The
-  #     breaker in this VM numbers its states as the cluster does. Each call remembers the epoch of
-  #     its admission, so that its outcome cannot change a later state.
-  #   - probe: a real call that tests whether the dependency is back, while the circuit is
-  #     half-open.
-  #   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
-  #   - `Brama.Permit`: the struct that records the admission of any call. It is the `permit` in
-  #     this code. Despite its name, it has a permission from the cluster only for a probe, in its
-  #     field `id`.
-  #   - sibling: a call that begins before a probe of its circuit has run for 100 ms, as in a group
-  #     of parallel calls.
-  #   - hold: a short wait of all new calls. It begins when the failures of this VM are enough to
-  #     open the circuit, and ends when the cluster has answered their report.
-  #   - offline breaker: an ordinary breaker in this VM. It decides while the cluster cannot, and
-  #     while the cluster has suspended this client because only its calls fail.
-  #   - generation: a number that the cluster raises when a circuit changes its state, and when an
-  #     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in
-  #     which it was admitted.
+  # This code runs in the circuit's process, for the callers that the gate cannot answer.
+  # `enqueue/3` adds one to the queue, `serve/1` answers those that can be decided, and `waited/2`
+  # ends a wait. A `Brama.Permit` is the ticket of any call. Only a probe's has a permit of the
+  # cluster, as `id`.
 
   alias Brama.Permit
   alias Brama.Admission.{Advice, Gate, HeardMode, Load, Permits, Probes, Reasons}
@@ -60,29 +16,15 @@ defmodule Brama.Admission.Decide do
   alias Brama.Admission.Siblings.Cancellations
   alias Brama.Base.{Clock, Settings}
 
-  # The queue and the permits:
-  #   - `waiting`: the waiting callers, in the order of their arrival.
-  #   - `asking`: the request for a permit that is running. It began at `asked_at`.
-  #   - `granted`: the permit that the cluster has given, until a caller takes it.
-  #   - `pause`: `{epoch, until}` after a refused permit. In that epoch, no request begins before
-  #     `until`.
+  # `Permits`, `Probes` and `Siblings` share this struct:
+  #   - `waiting` and `siblings`: the callers that wait, in the order of their arrival.
+  #   - `asking` and `asked_at`: the running request for a permit. `granted` is the spare.
+  #   - `pause`: `{epoch, until}` after a refused permit.
   #   - `unanswered_at`: when the offline breaker takes over, if the requests get no answer. After
-  #     that, a call causes another request if it comes at `ask_at` or later.
-  #
-  # Other parts of the decision:
-  #   - `heard`: the heard mode.
-  #   - `backlog`: computes the `retry_after` of the calls that shedding rejects.
-  #   - `advice`: computes the `retry_after` of the calls that are rejected after an open period.
-  #   - `waiters`: the processes that wait in `Brama.wait_ready/2`.
-  #
-  # In a group of tasks, the rejection of a sibling can cancel the probe. Once that has been seen,
-  # siblings wait for the probe instead of being rejected:
-  #   - `cancellations`: collects the evidence that rejections cancel probes.
-  #   - `siblings_wait_in`: the epoch in which siblings wait. The offline breaker has a separate
-  #     flag for this, because each of its openings begins another epoch.
-  #   - `siblings`: the siblings that wait now.
-  #   - `ended`: outcomes are numbered, and this is the number of the probe's outcome. The siblings
-  #     wait until the cluster has answered the report with that outcome.
+  #     that, a call at `ask_at` or later causes another request.
+  #   - `siblings_wait_in`: the epoch in which siblings wait. The offline breaker has its own flag,
+  #     because each of its openings begins another epoch.
+  #   - `ended`: the number of the probe's outcome, for whose answer the siblings wait.
   defstruct [:waiting, :asking, :granted, :pause, :siblings_wait_in, :ended] ++
               [:asked_at, :unanswered_at, :ask_at, :backlog, siblings: %{}, waiters: %Waiters{}] ++
               [heard: %HeardMode{}, advice: %Advice{}, cancellations: %Cancellations{}]
@@ -92,10 +34,7 @@ defmodule Brama.Admission.Decide do
   @typedoc "The function of `Brama` that asks for admission."
   @type via :: :call | :acquire | :available
 
-  @typedoc """
-  What the circuit's process knows of a caller. `lineage` is the calling process, the process that
-  has started it as a `Task`, and so on. `starter` is the process that has started or spawned it.
-  """
+  @typedoc "`lineage` and `starter` are those of `Brama.Admission.Callers`."
   @type caller :: %{
           :via => via(),
           :permit => Permit.t(),
@@ -106,8 +45,7 @@ defmodule Brama.Admission.Decide do
 
   # The `retry_after` of a rejection for which the cluster has given no time, in milliseconds.
   @retry_soon 100
-  # The fields of a `Brama.Permit` for a call that is admitted inside or beside a probe, without a
-  # permit from the cluster. It gets generation 0, so its outcome cannot change the circuit's state.
+  # A call inside or beside a probe gets generation 0, so it cannot change the state.
   @beside_probe [epoch: {nil, 0, :none}, nested: true, slow_at: nil]
   # A sibling that has waited so many milliseconds, or a quarter of its timeout, is overdue. Up to
   # `@max_overdue` of those are admitted beside one probe.
@@ -132,9 +70,6 @@ defmodule Brama.Admission.Decide do
     deadline = deadline(caller, decision)
     remind(key, deadline)
 
-    # The circuit can have no view (`:missing`), or one that may be out of date (`:stale`). The part
-    # of the client that fetches views then learns how long this caller can wait. A circuit gets its
-    # first view by being registered in the cluster.
     if decision in [:missing, :stale], do: circuit.link.hurry(deadline - caller.since)
     circuit = if decision == :missing, do: State.register(circuit), else: circuit
     update_in(circuit.admission.waiting, &:gb_trees.insert(key, caller, &1))
@@ -150,19 +85,16 @@ defmodule Brama.Admission.Decide do
       decision not in [:ask, :hold, :missing, :stale] ->
         nil
 
-      # The caller has already waited for a probe, and is rejected at `gives_up_at` at the latest.
       permit.sibling ->
         min(since + longest, caller.gives_up_at)
 
-      # The circuit is half-open, and the caller waits for a permit.
       decision == :ask ->
         wait_deadline(permit, longest)
 
       timeout ->
         since + min(longest, div(timeout, 10))
 
-      # The caller is a task, and `Task.await/2` can have a timeout that the client cannot see. So
-      # it waits less.
+      # `Task.await/2` can have a timeout that the client cannot see, so a task waits less.
       decision != :hold and match?([_, _ | _], caller.lineage) ->
         since + div(longest, 4)
 
@@ -171,22 +103,16 @@ defmodule Brama.Admission.Decide do
     end
   end
 
-  # The end of a wait that takes a quarter of the call's timeout, and at most `longest` ms.
   defp wait_deadline(permit, longest),
     do: permit.asked_at + min(longest, div(permit.options[:timeout] || 4 * longest, 4))
 
   defp remind(key, time), do: time && Process.send_after(self(), {:waited, key}, Clock.left(time))
 
-  @doc """
-  Handles the timer of the waiting caller with this key. If its time is over, the caller is admitted
-  or rejected without the cluster's answer.
-  """
+  @doc "Handles a caller's timer. If its time is over, it is decided without the cluster."
   @spec waited(State.t(), integer()) :: State.t()
   def waited(%{admission: %{siblings: siblings}} = circuit, key) when is_map_key(siblings, key) do
     {caller, without} = pop_in(circuit.admission.siblings[key])
 
-    # `passed` has the overdue siblings that were admitted beside a probe. Find a probe of this
-    # sibling that has room for another.
     probe =
       Enum.find(Siblings.probes_beside(circuit, caller), &(length(&1.passed) < @max_overdue))
 
@@ -213,9 +139,7 @@ defmodule Brama.Admission.Decide do
     with {caller, rest} <- :gb_trees.take_any(key, circuit.admission.waiting),
          deadline when deadline != nil <- deadline(caller, decision) do
       if Clock.passed?(deadline) do
-        # If no view has come, a node that is cut off from the majority may still have told of an
-        # operator's order to reject or admit all calls, the *heard mode*. `end_wait` lets that
-        # order decide, and `publish` writes the result into the gate.
+        # Without a view, a heard mode decides.
         circuit = if decision in [:missing, :stale], do: State.end_wait(circuit), else: circuit
         circuit = Recorder.publish(put_in(circuit.admission.waiting, rest))
 
@@ -223,7 +147,6 @@ defmodule Brama.Admission.Decide do
           circuit.gate.admit in [:all, :none] and State.heard_mode(circuit) != nil ->
             decide(circuit, circuit.gate.admit, caller)
 
-          # Without a view, the call passes if the offline breaker would admit it.
           decision in [:missing, :stale] and State.admits_alone?(circuit) ->
             admit(circuit, caller, [])
 
@@ -245,14 +168,10 @@ defmodule Brama.Admission.Decide do
     end
   end
 
-  @doc """
-  Resets `advice` after a closing or a new open period. Resets `cancellations` after a closing. The
-  gate must be up to date.
-  """
+  @doc "Resets `advice` and `cancellations` by the gate, which must be up to date."
   @spec follow_gate(State.t()) :: State.t()
   def follow_gate(%{gate: gate, admission: admission} = circuit) do
     cond do
-      # `:share` is a closed circuit that admits only a part of the calls.
       gate.admit in [:all, :share] ->
         %{circuit | admission: %{admission | advice: %Advice{}, cancellations: %Cancellations{}}}
 
@@ -268,12 +187,9 @@ defmodule Brama.Admission.Decide do
   @spec serve(State.t()) :: State.t()
   def serve(%{admission: %{waiting: waiting, granted: granted}} = circuit) do
     cond do
-      # The requests for permits get no answer, so the offline breaker decides. A recent call causes
-      # another request, for which no caller waits.
       Permits.asks_alone?(circuit) ->
         circuit |> Permits.ask() |> serve()
 
-      # The waiting siblings can be decided now, as after the end of their probe.
       Siblings.due?(circuit) ->
         circuit |> wake_siblings() |> serve()
 
@@ -286,9 +202,7 @@ defmodule Brama.Admission.Decide do
 
       true ->
         {key, caller, rest} = :gb_trees.take_smallest(waiting)
-        # `slot_owner` is the running call inside which this call has begun, if it may pass with
-        # that outer call. Look it up again, because the view can have changed since the caller read
-        # the gate.
+        # The view can have changed since the caller read the gate.
         caller =
           update_in(
             caller.permit.slot_owner,
@@ -314,23 +228,19 @@ defmodule Brama.Admission.Decide do
     end
   end
 
-  # The nine checks. `State.decision/1` finds the check that applies to the circuit now, and this
-  # function makes that check for one caller. It returns the circuit if the caller has its answer.
-  # Otherwise it says what `serve/1` must do: `:wait`, `:register` the circuit, `:ask` for a permit,
-  # or `{:refuse, pause}` if the caller cannot be a probe.
+  # Makes the check that `State.decision/1` has found. It has the same number in all clients.
+  # Returns the circuit if the caller has its answer, and otherwise what `serve/1` must do.
 
   # 1. Inside a probe. The call shares the permit of that probe.
   defp decide(circuit, :inside_probe, caller), do: admit(circuit, caller, @beside_probe)
 
-  # 2. View. It is out of date (`:stale`), or there is none (`:missing`). If an operator's order
-  # applies as a heard mode, the decision is that of the order, and these clauses are not reached.
+  # 2. View.
   defp decide(_circuit, :stale, _caller), do: :wait
   defp decide(_circuit, :missing, _caller), do: :register
 
   # 3. Offline breaker, while it is half-open. An open one uses the clause of check 5, and a closed
   # one that of check 9.
   defp decide(%{breaker: breaker} = circuit, :local_probe, caller) do
-    # One probe runs at a time. If it has not ended by `probe_until`, another call may probe.
     if breaker.probe_until == nil or Clock.passed?(breaker.probe_until) do
       until = Clock.deadline(breaker.rules.probe_timeout)
       admit(put_in(circuit.breaker.probe_until, until), caller, expires: until)
@@ -377,13 +287,10 @@ defmodule Brama.Admission.Decide do
     end
   end
 
-  # 7. *Shedding*: an adaptive circuit rejects a part of the calls, because its dependency is
-  # overloaded or down. If the view has a *limit* on the calls that run at a time, `Load.admit/2`
-  # checks that. Otherwise a random share of the calls passes.
+  # 7. Shedding and its limit.
   defp decide(%{view: %{shedding: %{}} = view} = circuit, :share, %{permit: permit} = caller) do
     {passes?, circuit} =
       cond do
-        # A call inside another running call of this circuit passes with that outer call.
         permit.slot_owner -> {true, circuit}
         view.limit -> get_and_update_in(circuit.reports.load, &Load.admit(&1, permit.paid))
         # `paid`: the call has passed the random draw already, in `Brama.available?/2`.
@@ -394,8 +301,7 @@ defmodule Brama.Admission.Decide do
     if passes?, do: admit(circuit, caller, []), else: shed(circuit, caller, view.shedding)
   end
 
-  # 8. *Ramp*: after a circuit has closed, the share of admitted calls rises gradually to all. There
-  # is no ramp during shedding.
+  # 8. Ramp.
   defp decide(circuit, :share, caller) do
     if :rand.uniform() < View.admitted_share(circuit.view),
       do: admit(circuit, caller, []),
@@ -405,8 +311,7 @@ defmodule Brama.Admission.Decide do
   # 9. Admit.
   defp decide(circuit, :all, caller), do: admit(circuit, caller, [])
 
-  # The caller cannot be a probe. If it is a sibling, and rejections have been seen to cancel
-  # probes, it waits for the probe. Otherwise it is rejected.
+  # The caller cannot be a probe. It waits as a sibling, or is rejected.
   defp refuse(circuit, key, %{permit: permit} = caller, pause) do
     probes = for probe <- Siblings.probes_beside(circuit, caller), do: probe.permit
 
@@ -416,15 +321,13 @@ defmodule Brama.Admission.Decide do
       remind(key, caller.gives_up_at)
       put_in(circuit.admission.siblings[key], put_in(caller.permit.sibling, true))
     else
-      # Note when the call was rejected, to see whether a cancellation of the probe follows. A
-      # rejection that a fallback answers cancels nothing, so it gets no time.
+      # A rejection that a fallback answers cancels nothing, so it gets no time.
       at = if not (permit.fallback and caller.via == :call), do: Clock.now()
       circuit |> Siblings.note_rejection(caller, at) |> advise(caller, pause)
     end
   end
 
-  # Rejects a call after the open period, with a time to retry that grows with each rejection.
-  # `Brama.available?/2` returns no such time, so its rejection leaves `advice` as it is.
+  # `Brama.available?/2` returns no time to retry, so its rejection leaves `advice` as it is.
   defp advise(circuit, %{via: :available} = caller, pause), do: reject(circuit, caller, pause)
 
   defp advise(circuit, caller, pause) do
@@ -440,8 +343,6 @@ defmodule Brama.Admission.Decide do
     )
   end
 
-  # Rejects a call because of shedding. `Backlog.spread/3` gives each call another time to retry, so
-  # that the rejected calls do not all return at once.
   defp shed(circuit, caller, shedding) do
     reason = Reasons.find(circuit.reasons, shedding.reason).text
     changes = %{reason: reason, reason_text: reason || "", explanation: shedding.explanation}
@@ -461,14 +362,11 @@ defmodule Brama.Admission.Decide do
     gate = %{circuit.gate | status: State.public_status(circuit, :none)}
     {:error, status} = Gate.reject(gate, retry_after)
     GenServer.reply(caller.from, {:error, Map.merge(status, changes)})
-    # The client models the breaker that this VM would have without Brama, to choose when to probe
-    # without the cluster. Rejected calls count for that model.
     Recorder.count_rejection(circuit)
   end
 
   defp admit(%{gate: gate} = circuit, %{from: {pid, _}} = caller, fields) do
-    # This process monitors a probe (only probes have `expires`), a call that can become slow, and a
-    # call from `Brama.acquire/2`. So such a call ends even if its caller is killed.
+    # A monitored call ends even if its caller is killed. Only probes have `expires`.
     tracked? = fields[:expires] || Gate.tracks?(gate, caller.via)
     monitor = fields[:monitor] || if(tracked?, do: Process.monitor(pid))
     times = [started: System.monotonic_time(), slow_at: Clock.deadline(gate.slow_ms)]
@@ -476,7 +374,6 @@ defmodule Brama.Admission.Decide do
     %Permit{} =
       permit = struct!(caller.permit, [epoch: gate.epoch, monitor: monitor] ++ times ++ fields)
 
-    # An adaptive circuit counts the call as running.
     permit = Load.begin(permit, Load.slot(circuit.reports.load))
     GenServer.reply(caller.from, {:ok, %{permit | gate: gate}})
     if monitor, do: Running.track(circuit, permit, caller), else: circuit

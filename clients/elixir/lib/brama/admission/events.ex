@@ -1,23 +1,15 @@
 defmodule Brama.Admission.Events do
   @moduledoc false
-  # Makes the events of a circuit, and sends them to the subscribers that want them.
-  #
-  # A program can subscribe to the events of one circuit, of one scope, or of all circuits. For
-  # example, when `payments` opens, a subscriber gets `{:brama_event, %{event: :circuit_opened,
-  # connection: "payments", ...}}`. The public API calls a circuit's identifier its *connection*.
-  # The events of circuits that this VM has registered also go to the handlers of `:telemetry`.
-  # Other circuits of the cluster are *foreign*.
+  # Makes the events of a circuit, and sends them to subscribers and to `:telemetry`. A *foreign*
+  # circuit is one that this VM has not registered.
   #
   # The registry `Brama.Subscribers` has each subscription under `{topic, connection, scope}`, where
-  # `nil` means any. The *topic* is `:success`, `:failure` or `:other`. The value is `{subscribing
-  # process, wanted events, mailbox}`. A subscription can have a *filter*, a function of the program
-  # that selects events. Its events then go to the filter's mailbox, and not directly to the
-  # subscriber.
+  # `nil` means any. The value is `{process, wanted events, mailbox}`. The events of a subscription
+  # with a filter go to that mailbox.
 
   alias Brama.Status
   alias Brama.Base.{Mailbox, Name, Telemetry}
 
-  # The metadata of these events has the circuit's `reason`.
   @with_reason [:failure, :circuit_opened, :circuit_closed, :circuit_reset]
   # Other names by which a subscriber can ask for these events.
   @aliases %{
@@ -43,9 +35,7 @@ defmodule Brama.Admission.Events do
   def announce(type, status, previous, metadata \\ %{}),
     do: Telemetry.defer(publish(type, status, previous, metadata))
 
-  @doc """
-  Sends an event to the subscribers. Returns the events for telemetry, which the caller must emit.
-  """
+  @doc "Sends an event to the subscribers. The caller must emit the returned events."
   @spec publish(atom(), map(), Status.state(), map()) :: [Telemetry.event()]
   def publish(type, status, previous, metadata \\ %{}),
     do: notify(type, about(type, status, previous, metadata))
@@ -55,7 +45,6 @@ defmodule Brama.Admission.Events do
   def announce_foreign(type, status, previous),
     do: deliver(type, about(type, status, previous, %{}), :foreign)
 
-  @doc "The type of the event with which a circuit enters this state."
   @spec transition(Status.state()) :: atom()
   def transition(:open), do: :circuit_opened
   def transition(:half_open), do: :circuit_half_opened
@@ -74,10 +63,6 @@ defmodule Brama.Admission.Events do
     %{connection: status.identifier, scope: status.scope, data: data}
   end
 
-  @doc """
-  Sends an event to the subscribers, and returns the events for telemetry. The map has the
-  `connection`, the `scope` and the `data` of the event.
-  """
   @spec notify(atom(), map()) :: [Telemetry.event()]
   def notify(type, %{data: data} = about) do
     deliver(type, about, :own)
@@ -116,15 +101,11 @@ defmodule Brama.Admission.Events do
     ArgumentError -> []
   end
 
-  @doc """
-  The topic of an event in the registry. Successes and failures are frequent, so each has its own
-  topic. Sending them then skips the subscribers of other events.
-  """
+  @doc "Successes and failures are frequent, so they have topics that skip other subscribers."
   @spec topic(atom()) :: :success | :failure | :other
   def topic(type), do: if(type in [:success, :failure], do: type, else: :other)
 
-  # The name under which a subscriber gets the event, or `nil` if it does not want it. That is the
-  # name by which it has asked, such as `:state_change` for `:circuit_opened`.
+  # The name by which a subscriber has asked for the event, or `nil` if it does not want it.
   defp name(type, _data, nil) when type in @on_request, do: nil
   defp name(type, _data, nil), do: type
 

@@ -1,43 +1,20 @@
 defmodule Brama.Admission.Gate do
   @moduledoc false
-  # The *gate* is what a circuit's process publishes in ETS for its callers: its decision, and
-  # counters for outcomes that can wait.
+  # What a circuit's process publishes in ETS: its decision, and counters for outcomes that can
+  # wait. So most calls send no message to that process. See "Gates and views" in
+  # docs/internals/mechanisms.md.
   #
-  # If each call sent a message to that process, it would be a bottleneck. So a caller reads the
-  # gate. For example, while `admit` is `:all`, 10,000 successful calls only add to an atomic
-  # counter, which the process collects for its next report. While `admit` is `:none`, callers make
-  # their rejections from the gate's `status`. With any other value they ask the process.
+  # Each epoch (see `Brama.Admission.State.epoch/1`) has its own counter `successes`. When the epoch
+  # ends, the process makes that counter negative, so a late caller sees that it has counted
+  # nothing.
   #
-  # An *epoch* is the time between two changes of the circuit's state, and a success must count for
-  # the epoch that has admitted it. So each epoch has its own counter `successes`. When an epoch
-  # ends, the process takes the count, and *retires* the counter by making it negative. A caller
-  # that adds to it afterwards sees the negative result, and knows that its success was not counted.
-  # The counters in `shared` last as long as the circuit.
+  # Callers ask the process unless `admit` is `:all` or `:none`, and also in these cases:
+  #   - `tracks?/2` or `probing` is true.
+  #   - `pause` is not the last pause of the VM.
+  #   - They would reject a call at `counts_at` or later, which the own breaker must count.
   #
-  # Callers also ask the process in these cases:
-  #   - The process must monitor the call, because it can become slow or comes from
-  #     `Brama.acquire/2`.
-  #   - `probing` is true: a *probe* runs, the call with which a half-open circuit tests its
-  #     dependency. Calls inside the probe must pass, and only the process can recognize them.
-  #   - The VM has stood still for 3 s or more, so the decision can be out of date. `pause` is the
-  #     last such standstill that the gate knows.
-  #   - A call would be rejected at the time `counts_at` or later. The process keeps a model of the
-  #     breaker that this VM would have without Brama, and must count that call for it.
-  #
-  # The other fields:
-  #   - `retry_at` and `cause`: when a rejected call should try again, and why it is rejected.
-  #   - `slow_ms`: a call that runs for longer counts as slow.
-  #   - `every_ms`: the longest time that the cluster allows between two reports.
-  #   - `slot`: the counters in which an adaptive circuit counts its running calls.
-  #   - `down`: an adaptive circuit rejects nearly all calls, because its dependency is down.
-  #   - `readiness`: when a consumer of a queue should try its next call.
-  #   - `options` and `follows`: the default options of calls, and the choice `follow_deployment`.
-  #
-  # Each call copies the gate out of ETS, and the error in `status` can be a large term. So `status`
-  # has that term only while all calls are rejected.
-  #
-  # A periodic cleanup removes idle circuits. It reads the gate too, so it need not wake their
-  # processes.
+  # Each call copies the gate, so `status` has the term of an error only while all calls are
+  # rejected.
 
   alias Brama.Status
   alias Brama.Admission.{Decide, Readiness, WorkQueue}
@@ -60,9 +37,8 @@ defmodule Brama.Admission.Gate do
   @waiting 5
   @idle_since 6
   @rejecting 7
-  # The log has one line when a circuit begins to reject calls. The first rejected call tells the
-  # circuit's process, which tells the log. The value at `@rejecting` is 0 at first, then
-  # `@told_circuit`, and then `@told_log`.
+  # The value at `@rejecting` is 0 at first. The first rejected call tells the circuit's process,
+  # which tells the log.
   @told_circuit 1
   @told_log 2
   # The value at `@idle_since` for a circuit that must not be removed: a time that never comes.
@@ -85,8 +61,6 @@ defmodule Brama.Admission.Gate do
 
   @spec delete(Name.t()) :: true
   def delete(name) do
-    # `WorkQueue` lists the circuits that have something for the next report, so that the report
-    # need not ask idle ones.
     for {_, gate} <- :ets.take(__MODULE__, name), do: WorkQueue.delete(name, gate.pid)
     true
   end
@@ -104,10 +78,7 @@ defmodule Brama.Admission.Gate do
         do: pid
   end
 
-  @doc """
-  Tells the cleanup whether the circuit has something to report, and since when it is idle.
-  `idle_since` is `nil` if the circuit must not be removed.
-  """
+  @doc "Informs the cleanup. `idle_since` is `nil` if the circuit must not be removed."
   @spec put_activity(t(), boolean(), integer() | nil) :: :ok
   def put_activity(gate, waiting?, idle_since) do
     if waiting?, do: WorkQueue.add(gate.pid)
@@ -129,10 +100,7 @@ defmodule Brama.Admission.Gate do
   @spec size() :: non_neg_integer()
   def size, do: :ets.info(__MODULE__, :size)
 
-  @doc """
-  Writes the gate into ETS if it differs from `old`. While all calls are admitted, another failure
-  count is no difference, because only rejected callers read that count.
-  """
+  @doc "Writes a changed gate into ETS. Only rejected callers need the current failure count."
   @spec publish(t(), t(), Name.t()) :: term()
   def publish(gate, old, name) do
     old =
@@ -143,13 +111,9 @@ defmodule Brama.Admission.Gate do
     if gate != old, do: :ets.insert(__MODULE__, {name, gate})
   end
 
-  @doc """
-  Whether the circuit's process must monitor the caller and time the call. `via` is the function of
-  `Brama` that asks. The process also monitors each probe, whatever this function says.
-  """
+  @doc "Whether the circuit's process must monitor a call that is no probe."
   @spec tracks?(t(), Decide.via()) :: boolean()
-  # A program reports the end of a call from `Brama.acquire/2` itself, and can exit before it does.
-  # A call from `Brama.call/3` needs a timer only if it can become slow.
+  # A caller of `Brama.acquire/2` can exit before it reports the end.
   def tracks?(gate, via), do: via == :acquire or (via == :call and gate.slow_ms != nil)
 
   @doc "Counts a success. Returns false, and counts none, if the epoch of this gate is over."
@@ -158,9 +122,7 @@ defmodule Brama.Admission.Gate do
     note_success(gate)
     count = :atomics.add_get(gate.successes, 1, 1)
 
-    # The circuit's process does not know of this count. So the first success lists the circuit for
-    # the next report. At the count `@wake_at`, a report can be due at once, so the process is
-    # woken.
+    # The circuit's process does not know of this count, and at `@wake_at` a report can be due.
     if count == 1, do: WorkQueue.add(gate.pid)
     if count == :atomics.get(gate.shared, @wake_at), do: send(gate.pid, :collect)
     count > 0
@@ -172,8 +134,6 @@ defmodule Brama.Admission.Gate do
 
   @doc "Whether a call of this VM has succeeded after the millisecond of this monotonic time."
   @spec succeeded_since?(t(), integer() | nil) :: boolean()
-  # A timeout in the wait for a pool's connection is ignored if another call has succeeded
-  # meanwhile, because the dependency then works.
   def succeeded_since?(_gate, nil), do: false
 
   def succeeded_since?(gate, time),
@@ -192,11 +152,8 @@ defmodule Brama.Admission.Gate do
   def reject(gate, retry_after) do
     count(gate, :rejected)
 
-    # A consumer of a queue pauses after a rejection, if the circuit admits some calls and so cannot
-    # say in advance which will pass.
     Readiness.back_off(gate.readiness, retry_after)
 
-    # Only the first rejected call tells the process, for the line in the log.
     if :atomics.get(gate.shared, @rejecting) == 0 and
          :atomics.compare_exchange(gate.shared, @rejecting, 0, @told_circuit) == :ok,
        do: send(gate.pid, {:rejected, gate.cause})
@@ -221,10 +178,7 @@ defmodule Brama.Admission.Gate do
   @spec last_success(t()) :: integer()
   def last_success(gate), do: :atomics.get(gate.shared, @last_success)
 
-  @doc """
-  Makes a caller send `:collect` to the circuit's process when `count` successes wait in the
-  counter. With `nil`, no caller does.
-  """
+  @doc "Makes a caller send `:collect` when `count` successes wait. With `nil`, none does."
   @spec wake_at(t(), pos_integer() | nil) :: term()
   def wake_at(gate, count) do
     :atomics.put(gate.shared, @wake_at, count || 0)

@@ -1,33 +1,12 @@
 defmodule Brama.Admission.HeardMode do
   @moduledoc false
-  # Remembers the mode of a circuit that nodes without a quorum have told.
-  #
-  # A *mode* is an operator's order to reject all calls of a circuit (`forced_open`), or to admit
-  # all. A client normally learns it from a *view*, the message in which a node says what to do with
-  # a circuit. A node has a *quorum* while it is in touch with a majority of the nodes. The client
-  # ignores the views of a node without a quorum, because those views can be out of date. But an old
-  # order is better than none, so the client remembers the mode of such a view: the *heard mode*.
-  #
-  # For example, an operator forces a circuit open for an hour, and then two of the three nodes
-  # fail. A VM that starts now gets no valid view, and would call the dependency. The third node
-  # still tells the mode, so the client rejects calls for the rest of the hour.
-  #
-  # The client obeys a heard mode only if it finds no quorum: each node has answered without one or
-  # has failed, a call's wait for a view has run out, or the client is offline. Each view has a
-  # *revision*, a number that rises with each change in the cluster. So the view with the higher
-  # revision is newer. A newer view without a mode lifts the known mode.
+  # Remembers the mode that nodes without a quorum have told. See "Heard modes" in
+  # docs/internals/mechanisms.md.
   #
   # The fields:
-  #   - `cluster_id`: the cluster of the nodes without a quorum.
-  #   - `revision`: that of their newest view, or `nil` if none is newer than the circuit's own
-  #     view.
-  #   - `mode`: the mode in that view, or `nil` if it has none.
-  #   - `obeyed`: the client has found no quorum. `mode` then replaces the mode of the circuit's own
-  #     view, and `nil` lifts it.
-  #   - `awaited_until`: a circuit can be first used while the client is offline. Its calls then
-  #     wait until this time for a node to tell a mode.
-  #
-  # See "Modes without a quorum" in docs/internals/protocol.md.
+  #   - `revision`: that of their newest view, or `nil` if the circuit's own view is newer.
+  #   - `obeyed`: the client has found no quorum. `mode` then applies, and `nil` lifts the view's.
+  #   - `awaited_until`: the calls of a circuit that begins offline wait so long for a mode.
 
   alias Brama.Status
   alias Brama.Admission.View
@@ -38,8 +17,7 @@ defmodule Brama.Admission.HeardMode do
   @type t :: %__MODULE__{}
 
   @doc """
-  Takes the view `wire` of a node without a quorum, if it is the newest so far. `own` is the
-  circuit's current view. A view with an equal revision does not move the known end of the mode,
+  Takes the view `wire`, if it is the newest. An equal revision does not move the end of the mode,
   because the clock of such a node can stand still.
   """
   @spec hear(t(), String.t(), map(), View.t()) :: t()
@@ -55,10 +33,7 @@ defmodule Brama.Admission.HeardMode do
   @spec obey(t()) :: t()
   def obey(heard), do: %{heard | obeyed: heard.revision != nil}
 
-  @doc """
-  Ends the wait for the nodes, because each has answered or failed, or the time is over. The heard
-  mode then decides.
-  """
+  @doc "Ends the wait for the nodes, so the heard mode decides."
   @spec surveyed(t()) :: t()
   def surveyed(heard), do: obey(%{heard | awaited_until: nil})
 
@@ -70,7 +45,6 @@ defmodule Brama.Admission.HeardMode do
 
   def replace(_heard, _cluster_id, _view), do: %__MODULE__{}
 
-  @doc "Applies the deadlines that have passed."
   @spec advance(t()) :: t()
   def advance(heard) do
     heard = if Clock.passed?(heard.awaited_until), do: surveyed(heard), else: heard

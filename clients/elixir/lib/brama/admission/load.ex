@@ -1,43 +1,13 @@
 defmodule Brama.Admission.Load do
   @moduledoc false
-  # Counts the running calls of an adaptive circuit, and applies its limit.
+  # Counts the running calls of an adaptive circuit, and applies its limit. See "Limit" in
+  # docs/internals/mechanisms.md.
   #
-  # An overloaded dependency recovers only if fewer calls run at a time. So the cluster can give
-  # each client of an adaptive circuit a *limit*, as a part of the circuit's *view* (what a node
-  # tells the client to do). To find that limit, the cluster needs each client's *load*: how many
-  # calls run, how long the last success took, and the timeout of the last call that had one. If no
-  # call has a known timeout, the client sends the duration of the last call that timed out. That is
-  # the *guessed timeout*.
+  # Callers change these atomics without a message:
+  #   - `young` and `old`: the running calls of the current span and of the previous one.
+  #   - `last`: the values of `@indexes`. `timed_out_ms` is the guess while no timeout is known.
   #
-  # A limit has three numbers, and a call must pass a check for each:
-  #   - `share`: the call passes with this probability.
-  #   - `running`: how many calls may run at a time. Each running call takes one *slot*, and a new
-  #     call needs a free one. A fraction is rounded at random: 2.4 gives 3 slots with a probability
-  #     of 0.4, and otherwise 2. There is always at least one slot. The rounding changes only when a
-  #     call ends. Otherwise a rejected caller could ask again and again until it gets the third
-  #     slot.
-  #   - `rate`: how many calls may begin in a second. A bucket gains that many tokens a second, and
-  #     each call takes one. A rate of 0 turns this check off.
-  #
-  # A call that never ends must not keep its slot. So time is divided into *spans*, whose length the
-  # limit states as `max_call_ms`. Without a limit, a span has 10 minutes. Only the calls that began
-  # in the current or the previous span count as running. So a call is forgotten after one to two
-  # spans: with a span of 2 s, after 2 to 4 s.
-  #
-  # The fields `young`, `old` and `last` are atomics, so callers change them without a message:
-  #   - `young`: counts the running calls of the current span, which began at `young_since`.
-  #   - `old`: counts the running calls of the previous span.
-  #   - `last`: has the number of calls that have ended, the duration of the last success, the last
-  #     known timeout, and the guessed timeout.
-  #
-  # `tokens` is the content of the bucket at the time `filled_at`.
-  #
-  # Each admitted call has a struct `Brama.Permit`. Its field `slot` is `{counter, last}`, where the
-  # counter is the one in which the call counts as running. A call inside another call of the same
-  # circuit uses the slot of that outer call, its *slot owner*. Such an inner call has `nil` as its
-  # counter. Its duration is measured, but it does not count as running.
-  #
-  # See "Limit" in docs/internals/protocol.md.
+  # The `slot` of a `Brama.Permit` is `{counter, last}`. An inner call has `nil` as its counter.
 
   alias Brama.{Outcome, Permit}
   alias Brama.Base.Clock
@@ -55,8 +25,7 @@ defmodule Brama.Admission.Load do
   def follow(load, view) do
     if view.report["load"] || view.limit do
       load = %{advance(load || new(Clock.now())) | limit: view.limit}
-      # The new limit can have a shorter span. Move the start of the current span forward, or the
-      # calls that have just begun would be forgotten at once.
+      # With a shorter span, calls that have just begun would be forgotten at once.
       %{load | young_since: max(load.young_since, Clock.now() - span(load))}
     end
   end
@@ -67,10 +36,8 @@ defmodule Brama.Admission.Load do
   end
 
   @doc """
-  Whether a call passes the three checks. A call that passes takes a token.
-
-  `paid?` says that the caller has asked `Brama.available?/2` first, which has made the check of
-  `share` and has taken the token. Such a call only needs a free slot.
+  Whether a call passes `share`, `running` and `rate`. With `paid?`, it has passed
+  `Brama.available?/2`, and needs only a free slot.
   """
   @spec admit(t(), boolean()) :: {boolean(), t()}
   def admit(%{limit: limit} = load, paid?) do
@@ -115,19 +82,14 @@ defmodule Brama.Admission.Load do
     if running, do: :atomics.sub(running, 1, 1), else: :ok
   end
 
-  # A success that takes longer than the guessed timeout shows that the guess is wrong. So the guess
-  # is dropped.
+  # A success that takes longer than the guessed timeout shows that the guess is wrong.
   defp succeed(last, took) do
     put(last, :success_us, max(took, 1))
     guess = :atomics.get(last, @indexes.timed_out_ms)
     if guess > 0 and div(took, 1000) > guess, do: put(last, :timed_out_ms, 0)
   end
 
-  @doc """
-  Adds its duration to a failed outcome, if the view asks for the load. From those durations, the
-  cluster learns after how long calls really fail. `facts` are what the client has read from the
-  error, and the report sends the duration with them.
-  """
+  @doc "Adds its duration to a failure, by which the cluster learns when calls really fail."
   @spec timed(Outcome.t(), Permit.t()) :: Outcome.t()
   def timed(%{kind: :failures} = outcome, %{slot: {_, _}} = permit) do
     took =
@@ -138,10 +100,7 @@ defmodule Brama.Admission.Load do
 
   def timed(outcome, _permit), do: outcome
 
-  @doc """
-  Writes the load into each item (entry) of a report. The argument `share` is not that of the limit:
-  it is the probability with which the client picks a success to report it at once.
-  """
+  @doc "Writes the load into each item. `share` is that of the sampling, and not the limit's."
   @spec state(t() | nil, [{term(), map()}], number()) :: {[{term(), map()}], t() | nil}
   def state(nil, items, _share), do: {items, nil}
 

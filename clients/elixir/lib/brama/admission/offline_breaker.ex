@@ -1,42 +1,15 @@
 defmodule Brama.Admission.OfflineBreaker do
   @moduledoc false
-  # The breaker that decides without the cluster. A standalone client, which has no cluster, always
-  # uses it.
+  # The breaker that decides without the cluster, and always in a standalone client. See "Offline
+  # breaker" in docs/internals/mechanisms.md.
   #
-  # Calls need a guard also while the cluster cannot decide. So each circuit can fall back on a
-  # classic breaker in this VM, the *offline breaker*. It also decides during a *suspension*, in
-  # which the cluster tells this client to reject its own calls because only they fail.
-  #
-  # For example, with the built-in policy, 5 failures in a row open the breaker for 60 s. It is then
-  # half-open, and admits one call as a *probe* of the dependency. A success of the probe closes the
-  # breaker, and a failure opens it again. If the probe has not ended after 30 s, another call may
-  # probe.
-  #
-  # `rules` are a policy with all defaults filled in. They can also have a failure rate: the breaker
-  # then opens if the last `rules.window` ms have at least `min_calls` calls, and the share `rate`
-  # of them has failed. A *class* is a kind of failure, such as "503". `rules.classes` says for some
-  # classes how many of their failures in a row open the breaker.
-  #
-  # The other fields:
-  #   - `runs`: the failures in a row of each class in `rules.classes`.
-  #   - `failures`: the failures in a row of all other classes.
-  #   - `window`: the recent calls, for the rate.
-  #   - `generation`: a new number after each change of the state. A call remembers it, so that the
-  #     outcome of a call from an earlier state can be left out.
-  #   - `since`: when the current state began.
+  # The fields:
+  #   - `runs`: the failures in a row of each class in `rules.classes`. `failures` has the others.
+  #   - `generation`: a new number after each change of the state.
   #   - `expiry`: the length of this open period, or `nil` for that of the rules.
-  #   - `openings`: how often the breaker has opened since it was closed. A `:progressive` policy
-  #     makes each open period longer than the last.
-  #   - `probe_until`: when another call may probe, if the running probe has not ended by then.
-  #
-  # Two flags last until the breaker closes:
-  #   - `inherited`: the breaker was not opened by its own count of failures, but for example
-  #     because the shared circuit was open. After a failed probe, it then stays open only as long
-  #     as a breaker of this VM alone would, which can be as short as 5 s.
-  #   - `siblings_wait`: calls that begin together with a probe wait for its end, instead of being
-  #     rejected. The flag is set once such rejections have made the program cancel a probe.
-  #
-  # See "Offline" in docs/internals/protocol.md.
+  #   - `openings`: those since the last closing, for a `:progressive` policy.
+  #   - `probe_until`: when another call may replace the running probe.
+  #   - `inherited` and `siblings_wait` last until the breaker closes.
 
   alias Brama.Outcome
   alias Brama.Admission.Window
@@ -53,7 +26,6 @@ defmodule Brama.Admission.OfflineBreaker do
   @spec new(map(), non_neg_integer()) :: t()
   def new(rules, failures), do: enter(%__MODULE__{rules: rules, failures: failures}, :closed)
 
-  @doc "Opens the breaker. `expiry` is the open period, or `nil` for that of the rules."
   @spec open(t(), non_neg_integer() | :never | nil) :: t()
   def open(breaker, expiry \\ nil) do
     openings = if breaker.state == :open, do: breaker.openings, else: breaker.openings + 1
@@ -89,7 +61,6 @@ defmodule Brama.Admission.OfflineBreaker do
 
   def period(breaker), do: breaker.expiry || breaker.rules.expiry
 
-  @doc "Counts an outcome, which can open or close the breaker."
   @spec record(t(), Outcome.t()) :: t()
   def record(%{state: :half_open} = breaker, %{kind: :successes}), do: reset(breaker)
 

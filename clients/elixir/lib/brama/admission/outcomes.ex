@@ -1,49 +1,11 @@
 defmodule Brama.Admission.Outcomes do
   @moduledoc false
-  # Keeps the outcomes of one circuit until they are reported.
+  # Keeps the outcomes of one circuit until they are reported. See "Items" and "Sampling" in
+  # docs/internals/mechanisms.md.
   #
-  # A client does not report each call. It adds outcomes up in *items*, the entries of a report. An
-  # item has counts, from which the cluster can still tell failures in a row. For example, the calls
-  # F F S F F F S F (F for a failure, S for a success) give 6 failures and 2 successes. The item
-  # also says that 2 failures came before the first success (*leading*), that 1 came after the last
-  # success (*trailing*), and that at most 3 came in a row.
-  #
-  # A new item begins for another generation, for a probe, and for a failure that another rule of
-  # the policy counts than the failure before it. Once 64 items wait, failures of different rules
-  # share an item. Once 128 wait, an outcome that fits into none of them is lost, and `dropped`
-  # counts it. `items` has the newest item first.
-  #
-  # Old failures must not open a circuit that has recovered. So several functions take a time
-  # `cutoff`. An item that began before it will count in the totals only. A new outcome is therefore
-  # not added to such an item, but begins another.
-  #
-  # `period` is an item with the calls of the current generation since the last regular report.
-  # Failures are often reported early, so a rate over all reports would look too high. The cluster
-  # therefore computes rates only from the period. A report sends it in the field `sample`.
-  #
-  # The *reason* of an item describes its last failure. At first it can be a `Brama.Outcome.Reason`,
-  # which holds the whole error, of any size. To save memory, only the newest 8 items keep that
-  # struct, and older ones keep its text. The `facts` of an item are `{key, entry}` pairs, newest
-  # first. Failures with the same class and facts have the same key, and share an entry.
-  #
-  # Terms:
-  #   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
-  #     and when to report them.
-  #   - generation: a number that the cluster raises when a circuit changes its state, and when an
-  #     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in
-  #     which it was admitted.
-  #   - totals: the circuit's statistics. An outcome that is reported with generation 0 counts only
-  #     there, and cannot change the circuit's state.
-  #   - probe: a real call that tests whether the dependency is back, while the circuit is
-  #     half-open.
-  #   - class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
-  #     class.
-  #   - facts: what the client reads from an error, such as its status and its code.
-  #   - regular report: the report of all waiting outcomes, about once a second.
-  #   - early report: a report that is sent at once, because an outcome can change a decision.
-  #   - slow call: a call that runs for longer than the policy's `slow_call_duration`.
-  #
-  # See "Items" in docs/internals/protocol.md.
+  # `items` has the newest first. One that began before `cutoff` counts in the totals only, so it
+  # takes no further outcome. `period` has the calls since the last regular report. The `facts` of
+  # an item are `{key, entry}` pairs, newest first.
 
   alias Brama.Outcome
   alias Brama.Admission.View
@@ -60,7 +22,7 @@ defmodule Brama.Admission.Outcomes do
   # From this number of items on, an outcome joins the last item of its generation whatever its
   # rule.
   @crowded 64
-  # So many of the newest items keep their whole error.
+  # A `Brama.Outcome.Reason` holds an error of any size, so only so many items keep theirs.
   @max_errors 8
   @max_classes 16
   @max_facts 16
@@ -69,13 +31,8 @@ defmodule Brama.Admission.Outcomes do
   # The node's limit for each count of an item. A busy VM reaches it in a long outage.
   @max_count 1_000_000_000
 
-  @doc """
-  Adds an outcome, which can stand for many equal calls, to an item that fits or to a new one.
-  """
   @spec add(t(), Outcome.t(), View.t(), stamp()) :: t()
   def add(outcomes, %{count: count} = outcome, view, cutoff) when count > @max_count do
-    # In a large fleet, only a random share of the calls counts for failures in a row. `sampled` is
-    # how many of the outcome's calls do.
     sampled = min(outcome.sampled, @max_count)
 
     outcomes
@@ -90,12 +47,9 @@ defmodule Brama.Admission.Outcomes do
   def add(outcomes, outcome, view, cutoff) do
     count = length(outcomes.items)
 
-    # `view.report` has the node's instructions. The period is needed if the node computes rates, or
-    # wants a report after each `every_calls` calls.
     periodic? = view.report["rates"] || view.report["every_calls"]
     outcomes = if periodic?, do: add_to_period(outcomes, outcome, view, cutoff), else: outcomes
-    # Find the newest item of the outcome's generation. An outcome with a `permit_id` is that of a
-    # probe, and shares no item.
+    # The outcome of a probe shares no item.
     other? = &(&1.generation != outcome.generation or &1.permit_id != nil)
     {newer, older} = Enum.split_while(outcomes.items, other?)
     last = if outcome.permit_id == nil, do: List.first(older)
@@ -133,7 +87,6 @@ defmodule Brama.Admission.Outcomes do
     {items, %__MODULE__{period: if(not regular?, do: outcomes.period)}}
   end
 
-  # A new item follows. The items beyond the newest 8 replace their error with its text.
   defp release_errors(items) do
     {newer, older} = Enum.split(items, @max_errors - 1)
     newer ++ Enum.map(older, &release_error/1)
@@ -144,9 +97,8 @@ defmodule Brama.Admission.Outcomes do
 
   defp release_error(item), do: item
 
-  # Whether the outcome may join this item. If the node obeys a dependency's `Retry-After`, a
-  # failure with one must be the last outcome of its item. The `rule` of an item is `:any` until its
-  # first failure.
+  # An item states only the `Retry-After` of its last outcome. Its `rule` is `:any` until its first
+  # failure.
   defp continues?(item, outcome, view) do
     ended? = view.report["retry_after"] && item.details[:retry_after_ms]
 
@@ -173,9 +125,8 @@ defmodule Brama.Admission.Outcomes do
     end
   end
 
-  # `summary` and `classes` count a slow call when it becomes slow, and any other at its end.
-  # `results` and `result_classes` count each call at its end. `consecutive` has the calls that
-  # count for failures in a row: in a large fleet, only a random share of them.
+  # `summary` and `classes` count a slow call when it becomes slow, and `results` and
+  # `result_classes` at its end. `consecutive` has the sampled calls.
   defp item(%{generation: generation, permit_id: id}) do
     [:summary, :classes, :results, :result_classes, :consecutive, :details]
     |> Map.from_keys(%{})
@@ -254,9 +205,7 @@ defmodule Brama.Admission.Outcomes do
 
   defp increase(counts, key, count), do: Map.update(counts, key, count, &(&1 + count))
 
-  # Makes the message for an item. `results` is sent only with slow calls, and `consecutive` only if
-  # the node asks for a random `share` or some calls were left out. Otherwise both would repeat
-  # `summary`.
+  # `results` and `consecutive` are left out where they would repeat `summary`.
   defp to_wire(item, report) do
     sample = &if(report["rates"], do: sample(item.period[&1]))
     results = %{summary: item.results, classes: item.result_classes, sample: sample.(:results)}
@@ -275,8 +224,6 @@ defmodule Brama.Admission.Outcomes do
     |> Map.reject(fn {_, value} -> value == nil end)
   end
 
-  # The counts for a rate. The protocol calls them `sample`, but they cover all calls of the period,
-  # and have nothing to do with the random share in `sampled`.
   defp sample(summary) do
     [successes, failures, slow] =
       for kind <- [:successes, :failures, :slow], do: summary[kind] || 0

@@ -1,50 +1,15 @@
 defmodule Brama.Admission.Permits do
   @moduledoc false
   # Asks the cluster for permits, and keeps a granted one until a call takes it. A circuit has at
-  # most one request in flight.
-  #
-  # A half-open circuit tests its dependency with a real call, the *probe*. A fleet of 1,000 clients
-  # must not send 1,000 probes. So a client first asks the cluster for a *permit*, and by default
-  # the cluster gives out one at a time. A refusal states a pause, during which the client rejects
-  # calls without asking.
-  #
-  # A permit can arrive after its caller has left. A call waits for a permit for at most a quarter
-  # of its timeout. For example, a call with a timeout of 20 ms waits for 5 ms, but the answer takes
-  # 8 ms. The client then keeps the permit for the next call. Otherwise calls with short timeouts
-  # would never probe. If no call takes it in time, the client gives it back, by reporting it with
-  # the outcome "ignored".
-  #
-  # If the requests get no answer for 3 s (by default), this circuit alone goes *offline*: a breaker
-  # in this VM decides. Calls still cause a request, at most one a second, but do not wait for its
-  # answer.
-  #
-  # Terms:
-  #   - circuit: each circuit has one process in this VM. The argument `circuit` is the state of
-  #     that process, a `Brama.Admission.State`.
-  #   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
-  #     and when to report them.
-  #   - generation: a number that the cluster raises when a circuit changes its state, and when an
-  #     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in
-  #     which it was admitted.
-  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. The
-  #     breaker in this VM numbers its states as the cluster does. Each call remembers the epoch of
-  #     its admission, so that its outcome cannot change a later state.
-  #   - gate: the row in ETS from which callers read a circuit's decision, without a message to the
-  #     circuit's process.
-  #
-  # See "Probes" in docs/internals/protocol.md.
+  # most one request in flight. See "Probes" in docs/internals/mechanisms.md.
 
   alias Brama.Outcome
   alias Brama.Admission.{Recorder, State}
   alias Brama.Base.{Clock, Settings, Wire}
 
   @typedoc """
-  The answer to a request.
-    - `{:probe, generation}`: the cluster grants a permit.
-    - `{:admitted, generation}`: the call may run and needs no permit.
-    - `{:refused, pause}`: the client must not ask again for `pause` milliseconds.
-    - `:unknown`: no answer has come, and the cluster may have granted the permit.
-    - `:not_applied`: the request has failed, and the cluster has granted none.
+  `:admitted` needs no permit, and `:refused` has the pause in milliseconds. After `:unknown`, the
+  cluster may have granted the permit.
   """
   @type answer :: {:probe | :admitted | :refused, integer()} | :unknown | :not_applied
 
@@ -53,11 +18,7 @@ defmodule Brama.Admission.Permits do
   # The same pause for a circuit that is offline because its requests get no answer.
   @unanswered_pause 1_000
 
-  @doc """
-  Whether the client must send a request for which no call waits. That applies to a circuit that is
-  offline because its requests get no answer. It asks again if a call has come since the end of the
-  pause after its last request.
-  """
+  @doc "Whether a request in the background is due, while the requests get no answer."
   @spec asks_alone?(State.t()) :: boolean()
   def asks_alone?(%{local: :unanswered, offline: false, admission: %{asking: nil}} = circuit),
     do: circuit.active_at >= circuit.admission.ask_at
@@ -77,10 +38,7 @@ defmodule Brama.Admission.Permits do
     }
   end
 
-  @doc """
-  In a large fleet, waits for a random time before the first request. Otherwise all clients would
-  ask at the moment at which the circuit becomes half-open.
-  """
+  @doc "Waits for a random time, so that not all clients of a large fleet ask at once."
   @spec delay(State.t()) :: State.t()
   def delay(circuit) do
     case circuit.link.extra_wait() do
@@ -89,7 +47,6 @@ defmodule Brama.Admission.Permits do
     end
   end
 
-  @doc "Handles the answer to the request for a permit."
   @spec answer(State.t(), answer()) :: State.t()
   def answer(%{admission: %{asking: {id, epoch}}} = circuit, result) do
     circuit = put_in(circuit.admission.asking, nil)
@@ -129,10 +86,7 @@ defmodule Brama.Admission.Permits do
 
   defp unanswered(circuit), do: circuit
 
-  @doc """
-  Ends the time in which the circuit is offline for lack of answers, so that its view decides again.
-  It runs when the cluster has answered, or has sent a view of another generation.
-  """
+  @doc "Lets the view decide again, after a time in which the requests got no answer."
   @spec end_unanswered(State.t()) :: State.t()
   def end_unanswered(circuit) do
     circuit = put_in(circuit.admission.unanswered_at, nil)

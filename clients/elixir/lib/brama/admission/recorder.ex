@@ -1,51 +1,9 @@
 defmodule Brama.Admission.Recorder do
   @moduledoc false
-  # Counts the outcomes of a circuit, decides when they are reported, and begins holds.
+  # Counts the outcomes of a circuit, decides when they are reported, and begins holds. See "When to
+  # report" and "Sampling" and "Hold" in docs/internals/mechanisms.md.
   #
-  # One request for each call would overload the cluster, but a failure must reach it quickly. So
-  # most outcomes wait for the *regular report*, about once a second. An outcome that can change a
-  # decision causes an *early report* at once. The node says which outcomes these are. For example,
-  # 500 successes in a second cause one report, and a failure after them can cause another at once.
-  #
-  # The cluster counts failures in a row in the order in which they arrive. In a large fleet,
-  # unrelated failures would seem to come in a row, because the successes between them arrive later.
-  # So there the node asks the client to *sample* a random share of its calls, such as 1 %, both
-  # successes and failures. Sampled calls are reported early, and only sampled calls count for
-  # failures in a row.
-  #
-  # A report takes milliseconds, in which a busy VM could send many more calls to a dead dependency.
-  # So when its own failures are enough to open the circuit, the client reports them at once, and
-  # new calls wait for the cluster's answer. This wait is the *hold*.
-  #
-  # For example, the policy opens the circuit after 5 failures in a row. The fifth failure of this
-  # VM begins a hold. The answer comes 4 ms later. If the circuit has opened, the waiting calls are
-  # rejected, and otherwise they run. If no answer comes within the acquire timeout (1 s by
-  # default), a breaker in this VM opens, and decides until the answer comes.
-  #
-  # Two other outcomes begin a hold too, because they can change the state at once. One is the
-  # outcome of a probe. The other is a failure with a `Retry-After`, if the policy obeys that.
-  #
-  # Terms:
-  #   - circuit: each circuit has one process in this VM. The argument `circuit` is the state of
-  #     that process, a `Brama.Admission.State`.
-  #   - gate: the row in ETS from which callers read a circuit's decision, without a message to the
-  #     circuit's process.
-  #   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
-  #     and when to report them.
-  #   - generation: a number that the cluster raises when a circuit changes its state, and when an
-  #     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in
-  #     which it was admitted.
-  #   - totals: the circuit's statistics. An outcome that is reported with generation 0 counts only
-  #     there, and cannot change the circuit's state.
-  #   - epoch: `{cluster id, generation of the view, generation of the offline breaker}`. The
-  #     breaker in this VM numbers its states as the cluster does. Each call remembers the epoch of
-  #     its admission, so that its outcome cannot change a later state.
-  #   - probe: a real call that tests whether the dependency is back, while the circuit is
-  #     half-open.
-  #   - offline breaker: an ordinary breaker in this VM. It decides while the cluster cannot, and
-  #     while the cluster has suspended this client because only its calls fail.
-  #
-  # See "When to report" and "Hold" in docs/internals/protocol.md.
+  # The outcome of a probe also begins a hold, and so does a `Retry-After` that the policy obeys.
 
   alias Brama.{Log, Outcome}
   alias Brama.Admission.{Events, Gate, Load, OfflineBreaker, OfflineCalls, Outcomes}
@@ -53,36 +11,24 @@ defmodule Brama.Admission.Recorder do
   alias Brama.Base.{Clock, Name, Settings, Telemetry}
 
   defstruct [
-    # The hold, or `nil`. Calls wait until the cluster has answered the outcome with the number
-    # `hold.mark`.
+    # Calls wait until the cluster has answered the outcome with the number `hold.mark`.
     :hold,
-    # The early report that the circuit has asked for: `nil`, `:urgent`, or `:can_wait` if the node
-    # may delay it for a moment.
+    # The early report that the circuit has asked for: `nil`, `:urgent` or `:can_wait`.
     :due,
     # Outcomes from before this time count in the totals only.
     :outdated,
-    # The client reports at once when its calls reach the policy's failure rate. It does not do so
-    # again before this time.
+    # Until this time, the own rate causes no further report.
     :rate_reported_until,
-    # The text of an error is made later, outside this process. Until then, this is the
-    # `Brama.Outcome.Reason` of the last failure, and the status has the text of an earlier one.
+    # The `Brama.Outcome.Reason` of the last failure, until its text is made outside this process.
     :unprepared,
-    # A burst of equal failures that a fast path has counted. It is one outcome with a count.
     :repeats,
-    # The running calls of an adaptive circuit, and its limit.
     :load,
-    # The outcomes that wait for a report. They are added up in *items*, the entries of a report.
     outcomes: %Outcomes{},
-    # The *own breaker* is not the offline breaker, but a model of the breaker that this VM would
-    # have without Brama. It rejects no call, and only tells the offline breaker when to probe
-    # again.
     own: %OwnBreaker{},
-    # A recovery of the dependency that this VM has seen offline, and must still report.
     offline: %OfflineCalls{},
     # The calls of this VM in the current generation, for a policy with a rate.
     window: %{},
-    # The failures in a row, for each rule of the policy that counts them: `{how many, since when,
-    # how many of them were not sampled}`.
+    # For each rule: `{failures in a row, since when, how many of them were not sampled}`.
     runs: %{},
     # The share of successes that are sampled, and how many pass before the next sampled one.
     sampling: {1, 0},
@@ -90,8 +36,7 @@ defmodule Brama.Admission.Recorder do
     next_success: false,
     # The next report counts as a regular one, although it comes before its time.
     regular: false,
-    # Outcomes are numbered. These are the numbers of the last one, and of the last one that the
-    # cluster has answered. By them, a hold and a flush know when they are done.
+    # The numbers of the last outcome, and of the last answered one, for a hold and a flush.
     recorded: 0,
     answered: 0
   ]
@@ -128,10 +73,7 @@ defmodule Brama.Admission.Recorder do
     |> record(outcome, gate.epoch)
   end
 
-  @doc """
-  Writes the circuit's decision into the gate. Also sets after how many successes callers must wake
-  the circuit's process, because a report can then be due.
-  """
+  @doc "Writes the decision into the gate, and after how many successes a report can be due."
   @spec publish(State.t()) :: State.t()
   def publish(%{gate: old, view: view} = circuit) do
     epoch = State.epoch(circuit)
@@ -145,27 +87,19 @@ defmodule Brama.Admission.Recorder do
           status: State.public_status(circuit, admit),
           cause: State.cause(circuit, admit),
           pause: circuit.pause,
-          # For an adaptive circuit: the counters of its running calls, and whether it rejects
-          # nearly all calls because the dependency is down.
           slot: Load.slot(circuit.reports.load),
           down: view.shedding[:down],
-          # When a consumer of a queue should try its next call.
           readiness: Readiness.of(circuit, admit, old.readiness),
-          # While a probe runs, callers must ask this process, which knows the calls inside it.
           probing: Probes.guarded?(circuit),
           options: circuit.options,
           follows: circuit.follows,
           retry_at: State.retry_at(circuit),
-          # Callers reject calls by themselves until this time. The own breaker would then admit a
-          # call, so this process must count the next rejection for it.
           counts_at:
             if(admit == :none and counts_rejection?(circuit), do: circuit.reports.own.probe_at)
       }
 
       gate = %{gate | slow_ms: view.slow_ms, every_ms: view.report["every_ms"]}
       Gate.publish(gate, old, circuit.name)
-      # `view.report` has the node's instructions on what to report. Its `every_ms` is the longest
-      # time between two regular reports, which the sender of the reports must know.
       if gate.every_ms != old.every_ms, do: WorkQueue.put_interval(circuit.name, gate.every_ms)
 
       if gate.every_ms not in [nil, old.every_ms],
@@ -174,21 +108,18 @@ defmodule Brama.Admission.Recorder do
       Gate.wake_at(gate, next_urgent_success(circuit))
       %{circuit | gate: gate}
     else
-      # Each epoch has its own counter of successes. Record the rest of the old counter for the old
-      # epoch, and then publish the gate with a new one.
+      # The rest of the old counter belongs to the old epoch.
       {count, gate} = Gate.renew(old, epoch)
       %{circuit | gate: %{gate | admit: nil}} |> collect(old, :successes, count) |> publish()
     end
   end
 
   defp next_urgent_success(%{reports: reports, view: %{report: report}} = circuit) do
-    # An offline breaker with a failure rate must count each success at its time. With
-    # `every_calls`, the node asks for a regular report after that number of calls.
+    # An offline breaker with a failure rate must count each success at its time.
     timed? = circuit.breaker && circuit.breaker.rules[:rate]
     every = report["every_calls"]
 
-    # The smallest count of successes that can make a report due or open the breaker. An entry is
-    # `nil` if it does not apply, and Elixir orders `nil` after all numbers.
+    # An entry is `nil` if it does not apply, and Elixir orders `nil` after all numbers.
     Enum.min([
       if(reports.next_success || timed?, do: 1),
       with(0 <- missing_calls(circuit), do: nil),
@@ -204,9 +135,7 @@ defmodule Brama.Admission.Recorder do
       reports.answered < reports.recorded
   end
 
-  @doc """
-  Whether this failure can open the offline breaker or begin a hold. In doubt, the result is true.
-  """
+  @doc "Whether this failure can open the offline breaker or begin a hold. In doubt, it can."
   @spec can_stop_calls?(State.t(), Outcome.t()) :: boolean()
   def can_stop_calls?(%{view: view, breaker: breaker} = circuit, outcome) do
     %{rule: rule} = outcome = State.classify(circuit, outcome)
@@ -222,8 +151,6 @@ defmodule Brama.Admission.Recorder do
         true
 
       true ->
-        # `rule` is the kind of failure that the policy counts apart, such as "503", or `nil` for
-        # all others. `hold_after` is how many such failures in a row begin a hold.
         {count, _, _} = Map.get(circuit.reports.runs, rule, {0, nil, nil})
         limit = View.hold_after(view, rule)
         limit != nil and max(count, circuit.status.failure_count) + 1 >= limit
@@ -234,12 +161,10 @@ defmodule Brama.Admission.Recorder do
   @spec finish(State.t(), Outcome.t(), tuple(), integer() | nil) ::
           {[Telemetry.event()], State.t()}
   def finish(circuit, outcome, epoch, started) do
-    # The policy can ignore this kind of failure, or count it under a rule of its own.
     %{kind: kind} = outcome = State.classify(circuit, outcome)
     name = Map.get(%{successes: :success, failures: :failure}, kind, :ignored)
 
-    # A call that runs too long is counted as *slow* while it still runs. Its end adds nothing if
-    # it is ignored, or if it is a probe with the cluster's permit, which is reported already.
+    # A slow call is counted already. So is the probe of its permit.
     {events, circuit} =
       if outcome.was_slow and (kind == :ignored or outcome.permit_id != nil) do
         {[], circuit}
@@ -255,8 +180,7 @@ defmodule Brama.Admission.Recorder do
     {events ++ [Events.call_stop(circuit.status, name, started)], circuit}
   end
 
-  # Updates the circuit's status. While all calls are rejected, the status keeps the reason for
-  # that, and does not take that of a later failure.
+  # While all calls are rejected, the status keeps the reason for that.
   defp note(circuit, %{kind: :successes}, time),
     do: put_in(circuit.status.last_success_time, time)
 
@@ -270,9 +194,7 @@ defmodule Brama.Admission.Recorder do
 
   defp note(circuit, _outcome, _time), do: circuit
 
-  # Remembers the last failure and the last successful probe while the cluster cannot decide
-  # (`cut_off?`), so that the cluster learns of a recovery later. `offline.generation` is set while
-  # that record waits for its report, and a failure in that time still belongs in it.
+  # `offline.generation` is set while the item is due, and a failure then still belongs in it.
   defp note_offline(circuit, %{kind: :failures}, _epoch, _started) do
     if circuit.reports.offline.generation || State.cut_off?(circuit),
       do: update_in(circuit.reports.offline, &OfflineCalls.failure/1),
@@ -295,7 +217,6 @@ defmodule Brama.Admission.Recorder do
 
   defp note_offline(circuit, _outcome, _epoch, _started), do: circuit
 
-  # Adds the successes after such a probe to that record.
   defp count_offline(%{reports: %{offline: %{probe_began: nil}}} = circuit, _outcome), do: circuit
 
   defp count_offline(circuit, %{kind: :successes, was_slow: false, count: count}),
@@ -303,21 +224,15 @@ defmodule Brama.Admission.Recorder do
 
   defp count_offline(circuit, _outcome), do: circuit
 
-  @doc """
-  The cluster decides again. If this VM has seen calls offline of which the cluster must learn, this
-  function asks for a report. A flush that is waiting then also waits for that report.
-  """
+  @doc "The cluster decides again. Reports the offline probes, also for a flush that waits."
   @spec online(State.t()) :: State.t()
   def online(%{reports: reports} = circuit) do
     case OfflineCalls.online(reports.offline, circuit.view) do
-      # There is nothing to tell, or the view needs no news, as when the circuit is closed.
       %{generation: nil} ->
         forget_offline(circuit)
 
       offline ->
         reports = %{reports | offline: offline, recorded: reports.recorded + 1}
-        # `parked` are waiting requests such as a flush. Each waits for the answer to the outcome
-        # with the number `mark`.
         parked = Enum.map(circuit.parked, &%{&1 | mark: reports.recorded})
         request(%{circuit | reports: reports, parked: parked}, :urgent)
     end
@@ -327,9 +242,8 @@ defmodule Brama.Admission.Recorder do
   def forget_offline(circuit), do: put_in(circuit.reports.offline, %OfflineCalls{})
 
   @doc """
-  Tells subscribers of an outcome. If an outcome changes the state, they get only the event of that
-  change, and no event for the outcome itself. An outcome that begins a hold may change the state.
-  So its event waits until the cluster has answered.
+  Tells subscribers of an outcome, unless it changes the state, which has its own event. So the
+  event of an outcome that begins a hold waits for the cluster's answer.
   """
   @spec announce(State.t(), atom(), Outcome.t(), State.t()) :: {[Telemetry.event()], State.t()}
   def announce(circuit, :ignored, _outcome, _before), do: {[], circuit}
@@ -350,10 +264,7 @@ defmodule Brama.Admission.Recorder do
     end
   end
 
-  @doc """
-  Counts an outcome for the next report and for the offline breaker. The tuple is the epoch in which
-  its call was admitted.
-  """
+  @doc "Counts an outcome of the given epoch for the next report and for the offline breaker."
   @spec record(State.t(), Outcome.t(), tuple()) :: State.t()
   def record(circuit, outcome, {cluster_id, generation, local_generation}) do
     # The generation of a replaced cluster means nothing, so such a call counts in the totals only.
@@ -361,7 +272,6 @@ defmodule Brama.Admission.Recorder do
     outcome = %{outcome | generation: generation, sampled: outcome.count}
     circuit = follow_own(%{circuit | active_at: Clock.now()}, outcome)
 
-    # A *local probe* is a probe of the offline breaker.
     local_probe? =
       match?(%{state: :half_open, generation: ^local_generation}, circuit.breaker) and
         outcome.kind in [:successes, :failures]
@@ -370,8 +280,7 @@ defmodule Brama.Admission.Recorder do
       circuit.local == :standalone ->
         circuit
 
-      # The cluster has suspended this client. Its probe is reported at once, because after a failed
-      # one the node says how long the client must wait for the next.
+      # After a failed probe, the node says how long the suspended client waits for the next.
       local_probe? and circuit.local == :suspended ->
         circuit |> store(outcome) |> request(:urgent)
 
@@ -398,9 +307,6 @@ defmodule Brama.Admission.Recorder do
 
   defp feed_breaker(circuit, _outcome, _generation), do: circuit
 
-  # An `inherited` breaker was not opened by its own count of failures, but for example because the
-  # shared circuit was open. After a failed probe, a whole open period could be far too long. So the
-  # own breaker says how long it stays open.
   defp record_locally(
          %{breaker: %{state: :half_open, inherited: true}} = circuit,
          %{kind: :failures} = outcome
@@ -417,30 +323,22 @@ defmodule Brama.Admission.Recorder do
   def own_period(circuit),
     do: OwnBreaker.period(circuit.reports.own, circuit.view.offline, Clock.now())
 
-  # Opens the own breaker, as if enough calls had failed.
   @spec open_own(State.t()) :: State.t()
   def open_own(circuit),
     do: update_in(circuit.reports.own, &OwnBreaker.open(&1, circuit.view.offline, Clock.now()))
 
-  @doc """
-  Counts a rejected call for the own breaker, unless a mode, shedding or a ramp is the cause.
-  """
+  @doc "Counts a rejected call for the own breaker, unless a mode, shedding or a ramp is the cause."
   @spec count_rejection(State.t()) :: State.t()
   def count_rejection(circuit) do
-    # A *mode* is an operator's order to reject or admit all calls. `:share` says that only a part
-    # of the calls is admitted: by an adaptive circuit (*shedding*), or just after a closing
-    # (*ramp*).
     if circuit.gate.admit != :share and counts_rejection?(circuit),
       do: add_own(circuit, :rejected, 1),
       else: circuit
   end
 
-  # A *heard* mode is one that a node has told while it was cut off from the majority.
   defp counts_rejection?(%{view: view} = circuit),
     do: view.admit != :missing and view.mode == nil and State.heard_mode(circuit) == nil
 
-  # Counts an outcome for the own breaker, which a success resets. `:missing` says that the circuit
-  # has no view, and so no rules for that model.
+  # Without a view, the own breaker has no rules.
   defp follow_own(%{view: %{admit: :missing}} = circuit, _outcome), do: circuit
   defp follow_own(circuit, %{kind: :successes}), do: put_in(circuit.reports.own, %OwnBreaker{})
 
@@ -460,7 +358,6 @@ defmodule Brama.Admission.Recorder do
 
     {circuit, outcome} =
       cond do
-        # `:ask` says that the circuit is half-open, so this outcome can close or open it.
         current? and view.admit == :ask and probe? ->
           {hold(circuit), outcome}
 
@@ -496,9 +393,7 @@ defmodule Brama.Admission.Recorder do
     if full?, do: request(put_in(circuit.reports.regular, true), :can_wait), else: circuit
   end
 
-  # Asks for a report when the recent calls of this VM reach the policy's failure rate. It must be a
-  # regular one, because the cluster computes rates only from those. `view.offline` has the policy's
-  # rules in the form that this VM can check.
+  # The own rate causes a regular report, because only those count for rates.
   defp watch_rate(
          %{view: %{report: %{"rates" => true}, offline: %{rate: rate} = rules}} = circuit,
          outcome
@@ -521,9 +416,6 @@ defmodule Brama.Admission.Recorder do
 
   defp watch_rate(circuit, _outcome), do: circuit
 
-  # A failure rate needs a minimum of calls, so even successes can complete it. This is how many
-  # more successes would do so: 0 if the rate is reached now, and `nil` if only failures can reach
-  # it.
   defp missing_calls(%{view: %{offline: rules}} = circuit),
     do: rules[:rate] && Window.missing_calls(circuit.reports.window, rules)
 
@@ -531,7 +423,6 @@ defmodule Brama.Admission.Recorder do
        when share != nil and outcome.kind in [:successes, :failures] do
     circuit = draw(circuit)
     {share, gap} = circuit.reports.sampling
-    # The node can want failures to be sampled `failure_factor` times as often as successes.
     factor = max(circuit.view.report["failure_factor"] || 1, 1)
 
     {sampled, gap} =
@@ -595,8 +486,7 @@ defmodule Brama.Admission.Recorder do
 
     cond do
       limit && !reports.hold && max(count + 1, known) >= limit ->
-        # The cluster counts only sampled failures as failures in a row. But if these failures came
-        # on average at most `burst_ms` apart, they are no coincidence. All then count as sampled.
+        # Failures that come this fast are no coincidence, so all count as sampled.
         burst? = count + 1 == limit and Clock.now() - since <= limit * (report["burst_ms"] || 0)
         circuit = if count + 1 >= limit, do: open_own(circuit), else: circuit
         {hold(circuit), if(burst?, do: %{outcome | sampled: unsampled + 1}, else: outcome)}
@@ -619,8 +509,6 @@ defmodule Brama.Admission.Recorder do
     # The outcome that begins the hold is stored next.
     hold = %{mark: circuit.reports.recorded + 1, until: Clock.deadline(timeout), event: nil}
 
-    # No new hold begins if the offline breaker or an operator's order decides, or if a hold exists.
-    # Nor does one if the client is set to allow all calls without the cluster.
     needless? = circuit.breaker || circuit.reports.hold || circuit.view.mode || setting == :allow
     request(if(needless?, do: circuit, else: put_in(circuit.reports.hold, hold)), :urgent)
   end
@@ -640,13 +528,9 @@ defmodule Brama.Admission.Recorder do
   def give_up(%{reports: reports} = circuit),
     do: {Outcomes.count(reports.outcomes.items), put_in(circuit.reports.outcomes, %Outcomes{})}
 
-  @doc """
-  Applies what a view from the node's stream asks for: an early report of the next success, and the
-  share of calls to sample.
-  """
+  @doc "Applies what only a stream can ask for: the next success, and the share to sample."
   @spec obey_stream(State.t()) :: State.t()
   def obey_stream(circuit) do
-    # A *stream* is a connection on which a node sends each change of a circuit at once.
     asked? = circuit.view.report["next_success"] == true
     draw(update_in(circuit.reports.next_success, &(&1 or asked?)))
   end
@@ -658,8 +542,6 @@ defmodule Brama.Admission.Recorder do
   @doc "Items that began before this time are too old to open the circuit."
   @spec cutoff(State.t()) :: Outcomes.stamp()
   def cutoff(circuit) do
-    # An item is too old once it has left the window of the failure rate, and has also waited for
-    # longer than two regular reports are apart.
     age = max(circuit.view.offline[:window] || 10_000, 2 * circuit.link.report_interval())
     max(circuit.reports.outdated, {Clock.now() - age, 0})
   end
@@ -667,14 +549,12 @@ defmodule Brama.Admission.Recorder do
   @doc "Asks the session for an early report."
   @spec request(State.t(), :can_wait | :urgent) :: State.t()
   def request(%{reports: %{due: due}} = circuit, urgency) do
-    # The *session* is the part of the client that talks to the cluster, and `link` reaches it.
     urgent? = urgency == :urgent
     if due == nil or (urgent? and due != :urgent), do: circuit.link.report_due(urgent?)
     if due == :urgent, do: circuit, else: put_in(circuit.reports.due, urgency)
   end
 
-  # Asks for a regular report now, if anything waits. `period` has the calls since the last regular
-  # report, from which the cluster computes rates.
+  # Asks for a regular report now, if anything waits.
   @spec flush(State.t()) :: State.t()
   def flush(%{reports: %{outcomes: outcomes} = reports} = circuit) do
     if outcomes.items != [] || (outcomes.period && circuit.view.report["rates"]),
@@ -694,13 +574,10 @@ defmodule Brama.Admission.Recorder do
 
     share = min(circuit.view.report["share"] || 0, circuit.link.max_share())
     {seen_offline, offline} = OfflineCalls.take(reports.offline)
-    # For an adaptive circuit, each item also says how many calls run, and how long they take.
     {items, load} = Load.state(reports.load, seen_offline ++ items, share)
 
     part =
       if reports.due || items != [] || reports.answered < reports.recorded do
-        # `wanted` asks the node for the circuit's view, and registers the circuit if that is
-        # needed.
         wanted = State.wanted(circuit, :sync)
 
         part = %{
@@ -727,10 +604,7 @@ defmodule Brama.Admission.Recorder do
     {part, %{circuit | reports: reports}}
   end
 
-  @doc """
-  The cluster has answered the outcomes up to the number `mark`. `count` is its count of failures in
-  a row after them.
-  """
+  @doc "The cluster has answered the outcomes up to `mark`, and has `count` failures in a row."
   @spec answered(State.t(), non_neg_integer(), non_neg_integer() | nil) :: State.t()
   def answered(%{reports: %{hold: hold} = reports} = circuit, mark, count) do
     # Take the cluster's count only if this VM has had no further outcome since that report.

@@ -1,35 +1,10 @@
 defmodule Brama.Admission.State do
   @moduledoc false
-  # All that this VM knows about one circuit, and who decides about its calls. Each circuit has one
-  # process, and this struct is its state.
-  #
-  # Normally the cluster decides, through the circuit's view. For example, the view says to admit
-  # all calls. Five calls fail and are reported, and the next view says to admit none for 60 s. If
-  # the VM then loses the cluster, the offline breaker takes over. It begins open for the rest of
-  # those 60 s, and then probes by itself. When the cluster is back, the breaker is dropped.
+  # The state of a circuit's process: all that this VM knows about the circuit, and who decides
+  # about its calls. See "Gates and views" and "Offline breaker" in docs/internals/mechanisms.md.
   #
   # `decision/1` says how calls are decided now. The functions after it handle the passing of time,
   # the messages of the cluster, and the offline breaker.
-  #
-  # Terms:
-  #   - view: what a node of the cluster tells this client about a circuit: whether to admit calls,
-  #     and when to report them.
-  #   - missing: the cluster does not have the circuit, or no view of it has arrived yet.
-  #   - generation: a number that the cluster raises when a circuit changes its state, and when an
-  #     adaptive circuit begins to reject nearly all calls. A call belongs to the generation in
-  #     which it was admitted.
-  #   - probe: a real call that tests whether the dependency is back, while the circuit is
-  #     half-open.
-  #   - permit: the cluster's permission for one call to test the dependency of a half-open circuit.
-  #   - hold: a short wait of all new calls. It begins when the failures of this VM are enough to
-  #     open the circuit, and ends when the cluster has answered their report.
-  #   - offline breaker: an ordinary breaker in this VM. It decides while the cluster cannot, and
-  #     while the cluster has suspended this client because only its calls fail.
-  #   - mode: an operator's order to reject all calls of a circuit, or to admit all.
-  #   - heard mode: a mode that the client has learned from a node that is cut off from the
-  #     majority. It applies only if no other node can decide.
-  #   - quorum: a node has a quorum while it is in touch with a majority of the nodes. Only then are
-  #     its answers sure to be current.
 
   alias Brama.{Log, Outcome, Policy, Status}
   alias Brama.Admission.{Backup, Decide, Events, Gate, HeardMode, Load, OfflineBreaker}
@@ -40,58 +15,42 @@ defmodule Brama.Admission.State do
   # A map of more than 32 keys is much slower, and this struct has reached that number.
   defstruct [
     :name,
-    # The *gate* is the row in ETS from which callers read the circuit's decision, without a message
-    # to this process.
     :gate,
     :status,
     # The policy that the program has declared, and the default options of its calls.
     :policy,
     :options,
-    # The module through which the circuit reaches the network: a `Brama.Admission.Link`.
+    # A `Brama.Admission.Link`.
     :link,
     :cluster_id,
-    # A *stream* is a connection on which a node sends each change of a circuit at once. A *tag* is
-    # a fingerprint of a view. The client sends it with its requests, and the node sends no view if
-    # the fingerprint is still the same. This is the tag of the view, if a stream has sent it.
+    # The tag of the view, if a stream has sent it.
     :stream_tag,
     # The offline breaker, or `nil` while the view decides.
     :breaker,
-    # Why the offline breaker decides, or `nil` while the view does:
-    #   - `:standalone`: the client is set to work without any cluster, as in tests.
-    #   - `:offline`: the client has lost the cluster.
-    #   - `:suspended`: the cluster has told this client to reject its own calls, because they fail
-    #     while those of other clients succeed.
-    #   - `:missing`: the circuit has no view, and calls have stopped waiting for one.
-    #   - `:hold`: the cluster has not answered a hold in time.
-    #   - `:unanswered`: the requests for permits get no answer.
+    # Why the offline breaker decides: `:standalone`, `:offline`, `:suspended`, `:missing` without a
+    # view, `:hold` after an overdue one, or `:unanswered` for the requests for permits.
     :local,
-    # The *revision* of the last suspension, so that none is obeyed twice. A revision is a number
-    # that rises with each change in the cluster. Of two views, the one with the higher revision is
-    # newer.
+    # The revision of the last suspension, so that none is obeyed twice.
     :suspension,
-    # A registration creates the circuit in the cluster. Calls wait for its answer until the first
-    # time. If the cluster has refused it, the next attempt waits until the second time.
+    # Until when calls wait for a registration, and until when none follows a refused one.
     :registering_until,
     :refused_until,
     # The `Brama.Error` of an invalid registration.
     :refusal,
-    # A *pause* is a time of 3 s or more in which the VM stood still, so that its view can be out of
-    # date. These are the last pause, and until when calls wait for a view from after it.
+    # The last pause of the VM, and until when calls wait for a view from after it.
     :pause,
     :stale_until,
-    # A command such as `Brama.open_circuit!/2` waits until subscribers have got its event. This is
-    # the type of that event.
+    # The type of the event for whose delivery a command waits.
     :expected,
     # The time of the last outcome or command. The cleanup of idle circuits goes by it.
     :active_at,
-    # The outcomes that wait for a report, and the hold: a `Brama.Admission.Recorder`.
+    # A `Brama.Admission.Recorder`.
     :reports,
-    # The waiting callers, the permits and the heard mode: a `Brama.Admission.Decide`.
+    # A `Brama.Admission.Decide`.
     :admission,
-    # The running calls that this process monitors.
     running: %Running{},
     registration: %Registration{},
-    # The program has set `follow_deployment`: its policy replaces that of older processes.
+    # The option `follow_deployment`.
     follows: false,
     view: %View{},
     reasons: [],
@@ -102,8 +61,7 @@ defmodule Brama.Admission.State do
     watched: false,
     # Somebody has removed the circuit on purpose, so a call must not register it again.
     unregistered: false,
-    # The program has called `Brama.register/2`. It is false if only the first call of a guarded
-    # function has created the circuit.
+    # The program has called `Brama.register/2`, and not only a guarded function.
     declared: false,
     # Requests to the circuit's process that wait for a condition, such as the end of a flush.
     parked: []
@@ -120,8 +78,6 @@ defmodule Brama.Admission.State do
   # The codes INVALID_ARGUMENT and FAILED_PRECONDITION of gRPC.
   @invalid [3, 9]
 
-  # A `Backup` has what the program has declared about the circuit. A copy of it outlasts a crash of
-  # the circuit's process, so that the next process begins from it.
   @spec new(Backup.t(), module()) :: t()
   def new(backup, link) do
     circuit = %__MODULE__{name: backup.name, link: link, gate: Gate.new(), active_at: Clock.now()}
@@ -192,8 +148,7 @@ defmodule Brama.Admission.State do
 
   def follow(circuit, _backup), do: circuit
 
-  # Marks the registration as one that the cluster has still to answer. This has nothing to do with
-  # `local: :unanswered`, which is about permits.
+  # This has nothing to do with `local: :unanswered`, which is about permits.
   defp unanswered(circuit), do: put_in(circuit.registration.answered, false)
 
   # Begins a registration, unless one runs. It travels with a report, so this asks for one at once.
@@ -220,15 +175,14 @@ defmodule Brama.Admission.State do
     %{name: Name.to_wire(circuit.name), seen: circuit.seen, tag: tag, register: register}
   end
 
-  # Whether the node must send a view even if it has not changed. Only a view ends a heard mode. And
-  # only a view shows whether the cluster must learn of the calls that this VM has made offline.
+  # Only a view ends a heard mode, or lets the client report its offline probes.
   defp needs_view?(circuit),
     do:
       circuit.admission.heard.revision != nil or not OfflineCalls.empty?(circuit.reports.offline)
 
   @doc """
-  The *epoch* names the cluster, its generation, and the generation of the offline breaker. Each
-  call remembers the epoch of its admission, so that a late outcome cannot change a newer state.
+  The *epoch* names the cluster, its generation, and that of the offline breaker. A call remembers
+  the epoch of its admission, so that a late outcome cannot change a newer state.
   """
   @spec epoch(t()) :: tuple()
   def epoch(circuit),
@@ -236,16 +190,9 @@ defmodule Brama.Admission.State do
       {circuit.cluster_id, circuit.view.generation, circuit.breaker && circuit.breaker.generation}
 
   @doc """
-  What applies to the calls of the circuit now:
-    - `:all` and `:none`: all calls are admitted, or all are rejected.
-    - `:ask` and `:local_probe`: a call can be a probe, with a permit or of the offline breaker.
-    - `:share`: only a part of the calls is admitted.
-    - `:hold`, `:stale` and `:missing`: calls wait for the answer to a report, for a fresh view, or
-      for the first view.
-
-  A client makes nine checks in a fixed order, and the first that applies decides. The comments
-  below have their numbers. Check 1 admits a call inside a probe, so it depends on the caller and is
-  not made here.
+  What applies to calls now. `:share` admits a part, and `:local_probe` is a half-open offline
+  breaker. With `:hold`, `:stale` and `:missing`, calls wait. The comments have the numbers of the
+  checks in `Brama.Admission.Decide`.
   """
   @spec decision(t()) :: :all | :none | :ask | :share | :hold | :stale | :missing | :local_probe
   # 2. View. Calls wait while a node without a quorum may still tell a mode. A heard mode then
@@ -261,9 +208,7 @@ defmodule Brama.Admission.State do
       circuit.reports.hold -> :hold
       # 9. Admit, if nodes without a quorum have said that the mode of the view has ended.
       view.mode != nil and circuit.admission.heard.obeyed -> :all
-      # 7. *Shedding*: an adaptive circuit rejects a part of the calls, because its dependency is
-      # overloaded or down. A limit on its running calls is a form of that. Or 8. a *ramp*: after a
-      # closing, the share of admitted calls rises gradually to all.
+      # 7. Shedding and its limit, or 8. Ramp.
       view.admit == :all and (view.limit != nil or View.admitted_share(view) < 1) -> :share
       # 2. View (`:missing`), 5. Open, 6. Half-open, or 9. Admit.
       true -> view.admit
@@ -283,10 +228,7 @@ defmodule Brama.Admission.State do
     end
   end
 
-  @doc """
-  The setting `on_unreachable`, if the cluster cannot decide. The result is `nil` for a client that
-  is only suspended, whose breaker decides whatever the setting is.
-  """
+  @doc "The setting `on_unreachable`, or `nil` for a client that is only suspended."
   @spec offline_setting(t()) :: :local | :allow | :reject | nil
   def offline_setting(circuit) do
     if circuit.offline or circuit.local in [:missing, :hold, :unanswered],
@@ -324,8 +266,6 @@ defmodule Brama.Admission.State do
   def admits_alone?(circuit), do: decision(follow_view(%{circuit | offline: true})) == :all
 
   @spec retry_at(t()) :: Clock.deadline()
-  # When rejected calls should try again. The heard mode, the offline breaker or the view says so,
-  # whichever decides now.
   def retry_at(%{admission: %{heard: %{obeyed: true, mode: %{retry_at: at}}}}), do: at
 
   def retry_at(circuit) do
@@ -335,17 +275,12 @@ defmodule Brama.Admission.State do
   end
 
   @spec status(t()) :: Status.t()
-  # The text of a failure is made later, outside this process. Until then `unprepared` has the last
-  # failure, and the status takes its term from there.
   def status(%{reports: %{unprepared: %{term: term}}} = circuit),
     do: %{status_with_text(circuit) | reason: term}
 
   def status(circuit), do: own_reason(status_with_text(circuit), circuit)
 
-  @doc """
-  The status for the gate. The reason in a status can be a large error term, and each call copies
-  the gate. So the status has that term only while all calls are rejected, and otherwise its text.
-  """
+  @doc "The status for the gate. It has a large term only while all calls are rejected."
   @spec public_status(t(), atom()) :: Status.t()
   def public_status(circuit, admit) do
     own = status(circuit)
@@ -470,21 +405,16 @@ defmodule Brama.Admission.State do
 
   defp expire(%{breaker: nil} = circuit) do
     cond do
-      # No fresh view has come after a pause of the VM. Calls stop waiting for one.
       over?(circuit, circuit.stale_until) ->
         expire(end_wait(%{circuit | stale_until: nil}))
 
-      # The cluster has not answered the registration in time.
       over?(circuit, circuit.registering_until) ->
         decide_locally(circuit, :missing)
 
-      # The cluster has not answered the hold in time. `own_period/1` says how long the breaker
-      # stays open: about as long as a breaker of this VM alone would.
       over?(circuit, circuit.reports.hold[:until]) ->
         open_locally(circuit, :hold, Recorder.own_period(circuit))
 
-      # The requests for permits get no answer. With an open period of 0, the breaker becomes
-      # half-open at once, and admits a probe without a permit.
+      # With an open period of 0, the breaker admits a probe at once.
       Clock.passed?(circuit.admission.unanswered_at) ->
         expire(open_locally(circuit, :unanswered, 0))
 
@@ -515,8 +445,7 @@ defmodule Brama.Admission.State do
 
       pause ->
         until = if !circuit.breaker, do: Clock.deadline(Settings.get().acquire_timeout)
-        # `runs` has the failures in a row. Those from before the pause say nothing about the
-        # present.
+        # Failures from before the pause say nothing about the present.
         circuit = put_in(circuit.reports.runs, %{})
         %{circuit | pause: pause, stale_until: until, stream_tag: nil}
     end
@@ -544,8 +473,6 @@ defmodule Brama.Admission.State do
   def set_offline(%{local: :offline, view: %{admit: :missing}} = circuit, false),
     do: %{circuit | offline: false, local: :missing}
 
-  # The cluster is back, so the view decides again. `Recorder.online/1` reports a recovery of the
-  # dependency that this VM has seen meanwhile.
   def set_offline(%{local: local, offline: true} = circuit, false)
       when local in [:offline, :hold],
       do: %{circuit | offline: false} |> Recorder.end_hold() |> follow_view() |> Recorder.online()
@@ -556,8 +483,7 @@ defmodule Brama.Admission.State do
   def set_cluster(%{cluster_id: old} = circuit, id) when old in [nil, id],
     do: %{circuit | cluster_id: id}
 
-  # The cluster was replaced, as by a restore from a backup. Its revisions begin anew, and it may
-  # not have the circuit. `Recorder.outdate/1` keeps the outcomes so far from changing its state.
+  # The cluster was replaced, as by a restore. Its revisions begin anew.
   def set_cluster(circuit, id) do
     circuit = %{circuit | cluster_id: id, seen: 0, unregistered: false, suspension: nil}
 
@@ -586,13 +512,11 @@ defmodule Brama.Admission.State do
     returns? = source != :sync and old.admit == :missing and circuit.seen > 0
     circuit = if current?, do: circuit |> replace_view(new, wire) |> reconcile(), else: circuit
     circuit = if returns?, do: follow_again(circuit), else: circuit
-    # `report` has the node's instructions on which outcomes to report. While a stream sends them,
-    # those from other answers are ignored.
+    # While a stream sends the rules for reports, those from other answers are ignored.
     report = if streamed? or (current? and not circuit.watched), do: new.report, else: old.report
     tag = if source != :sync and current?, do: new.tag
     circuit = if source == :sync, do: circuit, else: %{circuit | stale_until: nil}
     circuit = %{circuit | view: %{circuit.view | report: report}, stream_tag: tag}
-    # An adaptive circuit counts its running calls in `load`, and the view can limit their number.
     circuit = update_in(circuit.reports.load, &Load.follow(&1, circuit.view))
     if streamed?, do: Recorder.obey_stream(%{circuit | watched: true}), else: circuit
   end
@@ -602,8 +526,7 @@ defmodule Brama.Admission.State do
     circuit =
       update_in(circuit.admission.heard, &HeardMode.replace(&1, circuit.cluster_id, circuit.view))
 
-    # If the circuit is offline only because its requests for permits get no answer, it stays so. A
-    # view does not show that those requests work again.
+    # A view does not show that the requests for permits work again.
     if circuit.local == :unanswered and not circuit.offline,
       do: circuit,
       else: Recorder.online(circuit)
@@ -670,16 +593,12 @@ defmodule Brama.Admission.State do
         refusal: nil
     }
 
-    # The state has changed, or a mode applies. Forget the recent failures and the hold, stop
-    # counting the time without answers about permits, and let this view replace the offline
-    # breaker.
+    # A new generation or a mode is newer than all that this VM has decided itself.
     circuit =
       if changed?,
         do: circuit |> Recorder.restart() |> Permits.end_unanswered() |> follow_view(),
         else: circuit
 
-    # In a large fleet, each client waits for a random time, so that not all ask for a permit at
-    # once.
     circuit = if changed? and view.admit == :ask, do: Permits.delay(circuit), else: circuit
     suspend(circuit, wire["suspension"])
   end
@@ -707,9 +626,7 @@ defmodule Brama.Admission.State do
     circuit |> Recorder.end_hold() |> Permits.end_unanswered() |> follow_view()
   end
 
-  # Opens the offline breaker if the suspension is new and names this client. A *session* is an id
-  # under which a client sends its reports. `Recorder.open_own/1` notes that a breaker of this VM
-  # alone would be open too, which decides the pause after a failed probe.
+  # Opens the offline breaker if the suspension is new and names this client.
   defp suspend(circuit, suspension) do
     if suspension && suspension["revision"] != circuit.suspension &&
          Enum.any?(circuit.link.sessions(), &(&1 in suspension["sessions"])) do
@@ -724,9 +641,7 @@ defmodule Brama.Admission.State do
 
   # The offline breaker
 
-  @doc """
-  Drops the offline breaker. If the client is offline, a new one begins in the state of the view.
-  """
+  @doc "Drops the offline breaker. An offline client gets a new one in the state of the view."
   @spec follow_view(t()) :: t()
   def follow_view(%{offline: false} = circuit), do: %{circuit | breaker: nil, local: nil}
 
@@ -737,8 +652,7 @@ defmodule Brama.Admission.State do
       view.admit == :none and !view.mode ->
         open_locally(circuit, :offline, Clock.left(view.retry_at) || :never)
 
-      # `mode[:state]` is the state that the circuit would have without its mode. An open period of
-      # 0 lets the breaker probe at once.
+      # `mode[:state]` is the underlying state.
       view.admit == :ask or view.mode[:state] == :half_open ->
         open_locally(circuit, :offline, 0)
 
@@ -769,9 +683,7 @@ defmodule Brama.Admission.State do
     %{OfflineBreaker.new(offline_rules(circuit), failures) | runs: runs}
   end
 
-  # The rules of the offline breaker. Without a view, they come from the declared policy.
-  # `Policy.offline/2` adds what a simple breaker can use of the options that need a cluster, such
-  # as a failure rate.
+  # Without a view, the rules come from the declared policy.
   defp offline_rules(%{view: %{admit: :missing} = view, policy: policy} = circuit) do
     rules = view.offline |> Map.merge(policy) |> with_classes(circuit)
     if Settings.get().standalone, do: rules, else: Policy.offline(rules, policy)
@@ -780,26 +692,20 @@ defmodule Brama.Admission.State do
   defp offline_rules(%{view: view, status: status} = circuit),
     do: view.offline |> Map.put(:probe_timeout, status.probe_timeout) |> with_classes(circuit)
 
-  # Adds how many failures in a row of each class open the breaker. That is the same number that
-  # begins a hold. `Policy.effective/1` fills in the defaults.
+  # The failures of a class that begin a hold also open the breaker.
   defp with_classes(rules, circuit) do
     view = %{circuit.view | classes: classes(circuit)}
     limits = Map.new(view.classes, fn {class, _} -> {class, View.hold_after(view, class)} end)
     Policy.effective(Map.put(rules, :classes, limits))
   end
 
-  # Opens the offline breaker for `expiry` ms, or for the policy's open period if that is `nil`.
-  # `inherited` says that the breaker's own count of failures has not opened it. It can then probe
-  # again sooner after a failed probe.
+  # An inherited opening for `expiry` ms, or with `nil` for the policy's open period.
   defp open_locally(circuit, why, expiry) do
     circuit = decide_locally(circuit, why)
     put_breaker(circuit, OfflineBreaker.open(%{circuit.breaker | inherited: true}, expiry))
   end
 
-  @doc """
-  Stores the breaker, and handles a change of its state. A standalone client announces that change
-  to subscribers. If `event` is given, it is the type of that event.
-  """
+  @doc "Stores the breaker. A standalone client announces a change of its state, as `event`."
   @spec put_breaker(t(), OfflineBreaker.t(), atom()) :: t()
   def put_breaker(circuit, breaker, event \\ nil)
 

@@ -1,36 +1,10 @@
 defmodule Brama.Admission.View do
   @moduledoc false
-  # The message of a node about one circuit, in the form by which calls are decided.
+  # What the cluster tells this client to do with a circuit. See "Gates and views" in
+  # docs/internals/mechanisms.md.
   #
-  # Clients do not run the rules of a policy. The cluster does, and sends each client the result for
-  # each circuit: the *view*. Its field `admit` says to admit all calls, to admit none, or to ask
-  # for a *permit*, with which one call may test the dependency. The field is "missing" if the
-  # cluster does not have the circuit.
-  #
-  # A node sends durations, because clocks differ. For example, the view of an open circuit says to
-  # admit none, and to retry after 60,000 ms. The client turns that into a time of its own clock,
-  # 60 s after the view has arrived.
-  #
-  # The empty struct stands for a view that has not arrived. In most fields, `nil` means that the
-  # feature is off:
-  #   - `generation`: a number that rises at each change of the circuit's state, and when an
-  #     adaptive circuit begins to reject nearly all calls.
-  #   - `revision`: a number that rises with each change in the cluster. The view with the higher
-  #     revision is the newer one.
-  #   - `tag`: a fingerprint of the view. The client sends it with its requests, and the node sends
-  #     no view if the fingerprint is still the same.
-  #   - `reason` and `retry_at`: why calls are rejected, and when the open period ends.
-  #   - `mode`: an operator's order to reject or admit all calls.
-  #   - `shedding`: an adaptive circuit admits only a share of the calls, because its dependency is
-  #     overloaded or down.
-  #   - `limit`: how many calls may run at a time during shedding.
-  #   - `ramp`: after the circuit has closed, the share of admitted calls rises gradually to all.
-  #   - `hold_after`: so many failures in a row begin a *hold*, in which calls wait for the
-  #     cluster's answer to their report.
-  #   - `slow_ms`: a call that runs for longer counts as slow.
-  #   - `classes`: the rules for kinds of failures, such as "503".
-  #   - `report`: which outcomes the client must report at once.
-  #   - `offline`: the rules of the breaker that decides while the cluster cannot.
+  # Times are those of `Brama.Base.Clock`. The empty struct stands for a view that has not arrived.
+  # In most fields, `nil` means that the feature is off.
 
   alias Brama.Base.Clock
 
@@ -62,18 +36,12 @@ defmodule Brama.Admission.View do
     }
   end
 
-  @doc """
-  How many failures in a row of this class begin a hold, or `nil` if none do. The class `nil` stands
-  for all failures without a rule of their own.
-  """
+  @doc "How many failures in a row begin a hold. The class `nil` stands for the general rule."
   @spec hold_after(t(), String.t() | nil) :: pos_integer() | nil
   def hold_after(view, nil), do: view.hold_after
   def hold_after(view, class), do: positive(view.classes[class]["hold_after"])
 
-  @doc """
-  The share of calls that shedding or the ramp admits now. For a ramp, that is the part of its time
-  that has passed, but at least its `min`.
-  """
+  @doc "The share of calls that shedding or the ramp admits now."
   @spec admitted_share(t()) :: number()
   def admitted_share(%{shedding: %{share: share}}), do: share
   def admitted_share(%{ramp: nil}), do: 1
@@ -89,9 +57,8 @@ defmodule Brama.Admission.View do
 
   defp ramp(_), do: nil
 
-  # `explanation` says why the circuit sheds calls, and `reason` is the last failure. `down` says
-  # that nearly all calls are rejected. Rejected calls get times to retry that are `spacing` ms
-  # apart, up to `max_backlog` ms ahead, so that they do not all return at once.
+  # `explanation` says why the circuit sheds calls, `reason` is the last failure, and `down` marks a
+  # stop.
   defp shedding(nil, _rejection), do: nil
 
   defp shedding(wire, rejection) do

@@ -1,14 +1,7 @@
 defmodule Brama.Admission.Window do
   @moduledoc false
-  # Counts the recent calls and failures of this VM, for a failure rate.
-  #
-  # A policy can open a circuit by a rate, such as "half of the calls of the last 10 s have failed,
-  # and there were at least 20 calls". The client checks that rule on its own calls for two
-  # purposes: to report at once when they reach the rate, and to decide alone while the cluster
-  # cannot.
-  #
-  # The window has ten buckets, so its memory is constant. For 10 s, each bucket has the calls of
-  # one second, and the oldest bucket is dropped as a whole.
+  # Counts the recent calls and failures of this VM, for the own rate and the offline breaker. The
+  # oldest of its ten buckets is dropped as a whole, so its memory is constant.
 
   alias Brama.Base.Clock
 
@@ -36,12 +29,8 @@ defmodule Brama.Admission.Window do
   end
 
   @doc """
-  How many more successes would make the calls meet the rule. The rule needs a minimum of calls, so
-  even a success can complete it. For example, the rate is 0.5, the minimum is 20 calls, and all 12
-  calls so far have failed. The result is 20 - 12 = 8, because 12 failures in 20 calls still reach
-  the rate.
-
-  The result is 0 if the rule is met now, and `nil` if only further failures can meet it.
+  How many more successes would meet the rule, which needs a minimum of calls. The result is 0 if
+  the rule is met now, and `nil` if only further failures can meet it.
   """
   @spec missing_calls(t(), rules()) :: non_neg_integer() | nil
   def missing_calls(window, rules) do

@@ -1,18 +1,10 @@
 defmodule Brama.Admission.WorkQueue do
   @moduledoc false
-  # The circuits that have something for the next *regular report*, which sends the waiting outcomes
-  # of all circuits to the cluster about once a second.
+  # Lists the circuits that have something for the next regular report, so that idle ones cost
+  # nothing. A second table has the circuits whose views limit the time between two reports.
   #
-  # Each circuit is a process. If a VM has 10,000 circuits and 3 of them have had calls, the report
-  # should ask only those 3. So this ETS table lists them, and idle circuits cost nothing.
-  #
-  # A circuit adds itself while it has something to report. But callers count most outcomes in
-  # atomics, without a message to the circuit, which therefore does not know of them. So the caller
-  # that counts the first outcome adds the circuit. That caller can be killed after it has counted,
-  # and before it has added the circuit. The periodic cleanup of idle circuits then finds the
-  # outcome.
-  #
-  # A second table has the circuits for which the cluster limits the time between two reports.
+  # The caller that counts the first outcome in a gate adds the circuit. If it is killed before
+  # that, the periodic cleanup finds the outcome.
 
   @intervals Module.concat(__MODULE__, Intervals)
 

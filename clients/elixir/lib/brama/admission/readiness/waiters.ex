@@ -1,14 +1,8 @@
 defmodule Brama.Admission.Readiness.Waiters do
   @moduledoc false
-  # The processes that wait in `Brama.wait_ready/2`, as the process of their circuit knows them.
-  #
-  # A consumer of a queue waits there until its next call has a chance. The circuit publishes that
-  # time, its *readiness*, in the *gate*, a row in ETS. For example, a consumer reads that the
-  # circuit stays open for 40 s, and sets its own timer. If an operator closes the circuit after
-  # 5 s, the consumer must wake early. This module does that.
-  #
-  # All waiters have read the readiness `seen`. Each gets `{address, :changed}` once, when the gate
-  # has another readiness. Its address is a process alias, so a late message is dropped.
+  # The processes that wait in `Brama.wait_ready/2`. All have read the readiness `seen`, and set
+  # their own timers. Each gets `{address, :changed}` once, when the gate has another readiness. The
+  # address is a process alias, so a late message is dropped.
 
   alias Brama.Admission.{Readiness, State}
 
@@ -16,10 +10,7 @@ defmodule Brama.Admission.Readiness.Waiters do
 
   @type t :: %__MODULE__{seen: Readiness.t(), monitors: %{reference() => reference()}}
 
-  @doc """
-  Adds a waiter that has read the given readiness, or wakes it at once if that is out of date. If
-  the waiter exits, the circuit gets a monitor's message with the tag `{:waiter_down, address}`.
-  """
+  @doc "Adds a waiter that has read the given readiness, or wakes it if that is out of date."
   @spec add(State.t(), pid(), reference(), Readiness.t()) :: State.t()
   def add(%{gate: %{readiness: seen}} = circuit, pid, address, seen) do
     circuit = follow_gate(circuit)

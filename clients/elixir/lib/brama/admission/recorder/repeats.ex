@@ -1,26 +1,15 @@
 defmodule Brama.Admission.Recorder.Repeats do
   @moduledoc false
-  # A fast path for bursts of equal failures.
+  # A fast path for bursts of equal failures, which skips the circuit's timers and its gate.
   #
-  # Each failure is a message to the circuit's process, which normally takes the *general path*: it
-  # updates its timers and the *gate*, the row in ETS from which callers read its decision. In a
-  # burst, most of that work changes nothing. For example, 5 failures in a row open the circuit, and
-  # 4 calls fail alike within one millisecond. The first takes the general path, and asks for a
-  # report. The other three only raise a count here. A fifth would take the general path, because it
-  # can stop calls.
-  #
-  # The circuit keeps the count in its field `reports.repeats`, as one outcome that stands for all
-  # those failures. Before the circuit handles a message of another kind, it moves that outcome to
-  # the ones that wait for a report.
+  # `reports.repeats` is one outcome that stands for all those failures. The circuit stores it
+  # before it handles a message of another kind.
 
   alias Brama.{Outcome, Permit}
   alias Brama.Admission.{Events, Gate, OfflineBreaker, Recorder, State}
   alias Brama.Base.Telemetry
 
-  @doc """
-  Counts the failure, and returns its events for telemetry. Returns `nil` if the failure needs the
-  general path. The permit is the struct that records the admission of the call.
-  """
+  @doc "Counts the failure and returns its events, or `nil` if it needs the general path."
   @spec count(State.t(), Permit.t(), Outcome.t()) :: {[Telemetry.event()], State.t()} | nil
   def count(circuit, permit, outcome) do
     with true <- ordinary?(circuit, permit, outcome),
@@ -36,14 +25,8 @@ defmodule Brama.Admission.Recorder.Repeats do
     end
   end
 
-  # Whether the failure may take the fast path. All of this must hold:
-  #   - The circuit admits all calls, its state is the same as at the call's admission (`epoch`),
-  #     and no request waits in its process (`parked`).
-  #   - The call is not monitored, cannot become slow, and runs inside no other call.
-  #   - The failure has no details such as a `Retry-After`, and the policy has no rule for its
-  #     class.
-  #   - It comes in the same millisecond as the last failure, with no success in between.
-  #   - No wait or standstill of this VM can have caused it.
+  # The failure needs no timer, rule or report of its own, and no lost time can explain it. It comes
+  # in the same millisecond as the last one, with no success in between.
   defp ordinary?(
          %{gate: %{admit: :all, epoch: epoch} = gate, parked: [], registering_until: nil} =
            circuit,
@@ -63,10 +46,8 @@ defmodule Brama.Admission.Recorder.Repeats do
   defp add(%{local: :standalone} = circuit, outcome),
     do: %{circuit | breaker: OfflineBreaker.record(circuit.breaker, outcome)}
 
-  # With a cluster, the fast path applies only if the node's instructions (`view.report`) need no
-  # work for each call: no random sampling, no report after a number of calls, and no failure rate.
-  # `runs` has the failures in a row. If it has one, that failure has taken the general path, and
-  # has arranged the reports that the node wants.
+  # The view must need no work for each call. The run's first failure has taken the general path,
+  # and has arranged the reports.
   defp add(
          %{breaker: nil, view: %{report: report} = view, status: status} = circuit,
          %{class: class, facts: facts} = outcome
