@@ -4,16 +4,15 @@ import brama.client.internal.admission.view.Origin;
 import java.util.concurrent.atomic.AtomicIntegerFieldUpdater;
 import org.jspecify.annotations.Nullable;
 
-/** What the parts of a gate know about an admitted call. */
+/** What the parts of a gate know about an admitted call. Times are in nanoseconds. */
 public abstract class CallState {
-  // The values of `phase`. SLOW is a call that still runs, and has been counted as slow.
+  // SLOW is a call that still runs, and has been counted as slow.
   static final int RUNNING = 0;
   static final int SLOW = 1;
   static final int ENDED = 2;
 
   static final int NO_CELL = -1;
 
-  /** After so many failed inner calls, a call no longer shares its slot. */
   private static final int MAX_INNER_FAILURES = 3;
 
   private static final AtomicIntegerFieldUpdater<CallState> PHASE =
@@ -25,34 +24,26 @@ public abstract class CallState {
   /** The duration after which the call is slow, or 0 if the policy counts no slow calls. */
   public final long slow;
 
-  // `Decide` sets the next fields before the program gets the ticket. `permit` is the id of the
-  // call's permit, or "" without one.
+  // `Decide` sets the next fields before the program gets the ticket.
   public String permit = "";
   public boolean probe;
 
-  /**
-   * Whether the call was admitted as an overdue sibling. Its inner calls then pass too. Their
-   * rejection would make this call fail, and the program would then cancel the probe beside it.
-   */
+  /** Whether this is an overdue sibling. Its inner calls pass, or it would cancel the probe. */
   boolean overdue;
 
   /** How long the call has waited for its admission. */
   long waited;
 
-  /** The counter in which the call counts as running, or null. */
+  /** Null unless the call counts for the load. */
   @Nullable Cohort cohort;
 
   /** The outer call whose slot this call shares. */
   public @Nullable CallState slotOwner;
 
-  /**
-   * Whether this is a past call whose end was told on a thread that runs no call of this circuit.
-   * It may still be an inner call whose outer call runs on another thread.
-   */
+  /** Whether this is a past call that can be an inner one, of a call on another thread. */
   public boolean isStray;
 
-  // Only probes use the next fields. `period` is a marker of the half-open period in which the
-  // probe began, and `acquirer` is the thread that has begun the probe.
+  // Only probes use the next fields: their half-open period, and the thread that has begun them.
   @Nullable Object period;
   public volatile @Nullable Thread acquirer;
 
@@ -61,22 +52,15 @@ public abstract class CallState {
 
   public boolean cancelled;
 
-  /**
-   * Where {@link RunningCalls} stores this call, to see when it becomes slow. The type is short
-   * because an int would enlarge each ticket.
-   */
+  /** The place in {@link RunningCalls}. An int would enlarge each ticket. */
   short cell = NO_CELL;
 
-  /** The duration that the program has stated with {@code took}, or -1. */
+  /** The duration that the program has stated, or -1. */
   long stated = -1;
 
   private volatile int phase;
 
-  /**
-   * How many inner calls have failed. Writing needs the gate's lock. A call on the lane reads this
-   * without the lock, and can get an old count. That is harmless, because the lane is open only
-   * while all calls pass.
-   */
+  /** Writing needs the gate's lock. The lane can read an old count, but all its calls pass. */
   private byte innerFailures;
 
   CallState(Origin origin, long began, long slow) {
@@ -97,16 +81,10 @@ public abstract class CallState {
   }
 
   /**
-   * Returns whether an inner call may use this call's slot, and so pass without a check. Otherwise
-   * an outer call could take the only slot, and then fail for lack of a second one.
-   *
-   * <p>But an outer call can last for hours, and must not turn the guard off for so long. So the
-   * sharing ends when the generation changes, or after 3 failed inner calls. During a stop, one
-   * failure ends it, even that of a call that only may be an inner one ({@link #isStray}). A probe
-   * always shares its slot.
+   * Returns whether an inner call may use this call's slot. An outer call can last for hours, and
+   * must not turn the guard off for so long.
    */
   boolean sharesSlot() {
-    // `down` marks a stop.
     boolean works =
         gate().view.down
             ? innerFailures == 0 && gate().strayFailedAt < began

@@ -5,11 +5,9 @@ import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.LongAdder;
 
 /**
- * The calls that began in one period.
+ * The calls that began in one period of a limit. See "Limit" in docs/internals/mechanisms.md.
  *
- * @param since when the cohort was begun
- * @param running how many of its calls still run
- * @param detached how many of those running calls are detached
+ * @param detached how many of the running calls are detached: see {@link Scope}
  */
 record Cohort(long since, LongAdder running, AtomicLong detached) {
   Cohort(long since) {

@@ -27,48 +27,12 @@ import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /**
- * All that one process knows about one circuit. The gate admits or rejects that circuit's calls.
+ * Connects the parts of one circuit, and chooses whether the view or the offline breaker decides.
+ * {@link Decide} admits the calls, and {@link Recorder} counts their ends. See "Gates and views" in
+ * docs/internals/mechanisms.md.
  *
- * <p>The rules of a circuit run in the cluster, but a call must not wait for a request to the
- * cluster. So the gate decides from memory, by the circuit's <i>view</i>: the last message in which
- * a node has said whether to admit calls, and when to report them. Without the cluster, the gate
- * decides with its offline breaker.
- *
- * <p>For example, the view says to admit all calls. Five calls fail and are reported, and the next
- * view says to admit none for 60 s. If the process then loses the cluster, the offline breaker
- * takes over. It begins open for the rest of those 60 s, and then tests the dependency by itself.
- *
- * <p>This class keeps the state, and chooses whether the view or the breaker decides. {@link
- * Decide} admits the calls, and {@link Recorder} counts their ends.
- *
- * <p>One lock guards the gate and its parts, through {@link #get} and {@link #change}. The thread
- * that has the lock never waits, runs no code of the program, and takes no lock of another gate.
- *
- * <p>Terms:
- *
- * <ul>
- *   <li>offline breaker: a classic breaker in this process. It decides while the client cannot
- *       reach the cluster, and while the cluster has suspended this client because only its calls
- *       fail.
- *   <li>probe: a real call that tests whether the dependency is back, while the circuit is
- *       half-open.
- *   <li>permit: the cluster's permission for one probe.
- *   <li>hold: a short time in which new calls wait for the cluster's answer, because this process
- *       has just reported enough failures to open the circuit.
- *   <li>lane: the fast path on which the calls of a healthy circuit are admitted and counted
- *       without a lock. It is <i>open</i> while calls may use it.
- *   <li>generation: a number that the cluster raises each time a circuit changes its state, or
- *       begins to reject nearly all calls because its dependency is down. Only calls that were
- *       admitted in the current generation can change the state.
- *   <li>origin: the id of the cluster and the generation at the time when a call was admitted.
- *   <li>revision: a number that rises with each change that the cluster stores. Of two views, the
- *       one with the higher revision is newer.
- *   <li>mode: an operator's order that overrules a circuit, such as to reject all its calls or to
- *       admit all.
- *   <li>quorum: a working majority of the cluster's nodes. A node without one can have out-of-date
- *       data.
- *   <li>standalone: the client is set to work without any cluster, as in tests.
- * </ul>
+ * <p>One lock guards the gate and its parts, through {@link #get} and {@link #change}. Its holder
+ * never waits, runs no code of the program, and takes no lock of another gate.
  */
 public final class Gate extends GateState {
   public final Lane lane = new Lane(this::refresh);
@@ -87,10 +51,7 @@ public final class Gate extends GateState {
   /** The program's listeners. Each gets the circuit's description before and after a change. */
   public final List<BiConsumer<Snapshot, Snapshot>> listeners = new CopyOnWriteArrayList<>();
 
-  /**
-   * Whether {@link #report} has come over a stream, a connection on which a node sends each new
-   * view at once. The instructions in the answer to a single request then do not replace it.
-   */
+  /** Whether {@link #report} has come over a stream. */
   public boolean streamed;
 
   private final ReentrantLock lock = new ReentrantLock();
@@ -101,7 +62,6 @@ public final class Gate extends GateState {
   /** The revision of the last suspension, so that each suspension is applied only once. */
   private long lastSuspension;
 
-  /** The description of the circuit that the listeners have last been told. */
   private Snapshot announced = new Snapshot(State.CLOSED, Mode.NORMAL, 0, null, null, 0, 1, false);
 
   private @Nullable CompletableFuture<Boolean> nextChange;
@@ -110,11 +70,7 @@ public final class Gate extends GateState {
     super(context, name);
   }
 
-  /**
-   * Runs {@code action} with the lock, and returns its result. Before the action, this brings the
-   * gate up to date with the time and with the lane's successes. After the action, it opens or
-   * closes the lane, and tells the listeners what has changed.
-   */
+  /** Runs {@code action} with the lock, on a gate that is up to date, and publishes the changes. */
   public <T extends @Nullable Object> T get(long now, Supplier<T> action) {
     lock.lock();
     try {
@@ -154,9 +110,7 @@ public final class Gate extends GateState {
   }
 
   /**
-   * Does the work that the passing time causes: counts calls that have become slow, gives back an
-   * unused permit, and asks for a report that is due. Runs ten times a second, and takes the lock
-   * only if there is work.
+   * Does the work that the passing time causes. Runs ten times a second, mostly without the lock.
    */
   public void tick(long now) {
     running.forSlow(now, ticket -> change(() -> recorder.onSlow(ticket, now)));
@@ -164,8 +118,6 @@ public final class Gate extends GateState {
       change(
           () -> {
             permits.returnOldPermit(now);
-            // An alarm is a report that is sent before its time, because the calls of this process
-            // alone reach the policy's failure rate.
             recorder.ringAlarm(now);
           });
     }
@@ -179,7 +131,6 @@ public final class Gate extends GateState {
     }
   }
 
-  /** Notes that no node has a quorum. */
   public void onNoQuorum() {
     if (!heard.isFinal()) {
       change(heard::onNoQuorum);
@@ -196,7 +147,6 @@ public final class Gate extends GateState {
     return nextChange;
   }
 
-  /** Describes the circuit for the program, by the offline breaker if that decides. */
   public Snapshot snapshot(long now) {
     OfflineBreaker local = breaker;
     State state = local == null ? view.state : local.state;
@@ -214,8 +164,7 @@ public final class Gate extends GateState {
 
   /** Takes the view of a node with a quorum, unless the gate has a newer one. */
   public void onView(Json message, boolean fromStream, long now) {
-    // `report` says which outcomes to report at once. Only a stream can ask for the next success,
-    // so the answer to a single request does not replace what a stream has said.
+    // Only a stream can ask for the next success, so a single answer does not replace its rules.
     if (message.has("report") && (fromStream || !streamed)) {
       report = Reporting.of(message.object("report"));
       streamed = fromStream;
@@ -226,18 +175,12 @@ public final class Gate extends GateState {
       revision = message.integer("revision", 0);
       tag = message.text("tag", "");
       setView(message, now);
-      // This drops a mode that a node without a quorum has told, unless that mode is newer.
       heard.onView();
-      // The cluster decides again, unless requests for permits still get no answer. The arrival of
-      // a view does not show that those requests work.
+      // The arrival of a view does not show that requests for permits get answers.
       if (now < unansweredAt) {
         offlineCalls.onOnline();
       }
-      // "unregistered" says that somebody has deleted the circuit, so calls must not create it
-      // again.
       registration.onView(revision, message.is("unregistered"));
-      // A suspension names its clients by the ids of their reports, the sessions. A new one that
-      // names this client opens the offline breaker.
       Json suspension = message.object("suspension");
       if (suspension.integer("revision", 0) != lastSuspension
           && !Collections.disjoint(suspension.list("sessions"), context.sessions)) {
@@ -246,22 +189,18 @@ public final class Gate extends GateState {
           breaker = new OfflineBreaker();
         }
         suspended = true;
-        // This client's own calls fail, so the model of its own breaker opens too. `inherit` opens
-        // the offline breaker for as long as the cluster says.
         own.open(view.offline, now);
         breaker.inherit(
             suspension.text("reason"), now + Clock.millis(suspension, "remaining_ms", NEVER));
       }
     }
-    // An error is the cluster's refusal to create the circuit.
     if (message.has("error")) {
       registration.onRefused(now);
     }
   }
 
   /**
-   * Stores a view. If it has a new origin or a mode, it also ends the hold, the suspension and the
-   * offline breaker, because the cluster or an operator has made a newer decision.
+   * A new origin or a mode is a newer decision than a hold, a suspension or the offline breaker.
    */
   public void setView(Json message, long now) {
     View next = new View(message, registration.policy(), context.status.standalone, now);
@@ -276,11 +215,9 @@ public final class Gate extends GateState {
       permits.askAt =
           next.admit == Admit.ASK ? now + Clock.between(0, 1, context.pace.extraTime) : 0;
     }
-    // The circuit has closed, so the model of this process's own breaker closes too.
     if (isNew && next.admit == Admit.ALL) {
       own.close();
     }
-    // The advised time to retry grows only while the circuit stays half-open (`ASK`).
     if (isNew && next.admit != Admit.ASK) {
       advice.reset();
     }
@@ -299,12 +236,10 @@ public final class Gate extends GateState {
               + " for all processes. `brama mode` ends that");
     }
     view = next;
-    // In an overload, the view limits how many calls run at a time.
     load.follow(message.object("limit"), now);
     permits.returnOldPermit(now);
   }
 
-  /** Ends the hold, and counts this process's failures in a row from 0 again. */
   public void endHold() {
     hold = null;
     recorder.runs.clear();
@@ -315,29 +250,21 @@ public final class Gate extends GateState {
     if (probes.onReported()) {
       permits.askAt = 0; // The cluster can permit another probe.
     }
-    // `sent` says that the failures of the hold were in the report that is answered now.
     if (hold != null && hold.sent) {
       endHold();
     }
   }
 
-  /**
-   * Forgets the failures so far, after the process has not run for 3 s or more. They are too old to
-   * say anything about the dependency.
-   */
+  /** Forgets the failures before a pause of the process. They say nothing about the present. */
   public void onResumed() {
     endHold();
     recorder.forgetCalls();
     if (breaker != null) {
-      // The window has the calls that count for the breaker's failure rate.
       breaker.window.clear();
     }
   }
 
-  /**
-   * Forgets what the gate knows of a cluster that was replaced, as by a restore from a backup. The
-   * revisions and generations of the new cluster are unrelated to the old ones.
-   */
+  /** The revisions and generations of a replaced cluster are unrelated to those of the new one. */
   public void onNewCluster() {
     tag = "";
     revision = 0;
@@ -349,13 +276,8 @@ public final class Gate extends GateState {
     registration.onNewCluster();
   }
 
-  /**
-   * Creates the offline breaker if the view cannot decide, and removes it if the view can. The
-   * breaker decides without the cluster, during a suspension, and after a hold has got no answer.
-   * It begins open after a hold, and otherwise in the state of the last view.
-   */
+  /** Creates the offline breaker if the view cannot decide, and removes it if the view can. */
   void chooseBreaker(long now) {
-    // If the client has found no quorum, a mode from a node without one takes effect now.
     heard.obey(now);
     boolean local =
         lacksCluster(now)
@@ -367,28 +289,22 @@ public final class Gate extends GateState {
     }
     if (breaker == null) {
       breaker = new OfflineBreaker();
-      // `inherit` opens the breaker until the given time. After a hold, that is when a breaker of
-      // this process alone would probe. After a half-open view (`ASK`), it may probe at once.
+      // It begins open after a hold, and else in the state of the last view.
       if (hold != null) {
         breaker.inherit(hold.reason, own.retryAt(view.offline, Math.min(now, hold.until)));
       } else if ((view.admit == Admit.NONE || view.admit == Admit.ASK) && view.modeUntil == 0) {
         breaker.inherit(view.reason, view.admit == Admit.NONE ? view.retryAt : now);
       }
     }
-    // This lets the next call probe, if the open time is over or the running probe hangs.
     breaker.advance(now);
   }
 
-  /**
-   * Applies the consequences of a change: opens or closes the lane, sets {@link #dueAt}, and tells
-   * the log and the listeners.
-   */
+  /** Opens or closes the lane, sets {@link #dueAt}, and tells the log and the listeners. */
   private void publish(long now) {
     chooseBreaker(now);
     ViewSource source = feed;
     OfflineBreaker local = breaker;
-    // The lane opens only if every call would be admitted. With the offline breaker, it opens only
-    // in a standalone client.
+    // The lane opens only if every call would be admitted.
     boolean healthy =
         local != null
             ? context.status.standalone && local.state == State.CLOSED
@@ -400,10 +316,7 @@ public final class Gate extends GateState {
                 && view.admittedShare(now) >= 1;
     Lane.Open open = lane.open;
     if (healthy) {
-      // The lane is valid for as long as the view is current. `share` is the fraction of successes
-      // that must take the lock nevertheless, because they can cause a report. While calls fail in
-      // a row (`runs`), the count of failures changes, so the lane keeps no description of the
-      // circuit.
+      // While calls fail in a row, their count changes, so the lane keeps no snapshot.
       long until = source == null ? NEVER : source.freshUntil();
       double share = recorder.lockedShare();
       boolean fails = !recorder.runs.isEmpty();
@@ -413,16 +326,13 @@ public final class Gate extends GateState {
     } else if (open != null) {
       lane.set(null);
     }
-    // Find the earliest time at which `tick` has work: an unused permit expires, a report of the
-    // failure rate is due, or an open time, a hold or a mode ends.
+    // The earliest time at which `tick` has work.
     long next = Math.min(permits.permitUntil(), recorder.alarmAt);
     if (local != null) {
       next = Math.min(next, local.retryAt);
     } else if (hold != null) {
       next = Math.min(next, hold.until);
     }
-    // The log says when the circuit admits all calls again. That can be at the end of a ramp, the
-    // time in which a circuit that has closed admits a growing part of the calls.
     if (rejections.rejects() && admitsAll(now)) {
       context.rejections.note(rejections, null, "", now);
     } else if (rejections.rejects() && view.rampUntil() > now) {
@@ -434,7 +344,6 @@ public final class Gate extends GateState {
     if (dueAt != next) {
       dueAt = next;
     }
-    // `shared` says that the cluster decides, and not this process alone.
     if (announced.state() != (local == null ? view.state : local.state)
         || announced.shared() != (local == null && !context.status.isAlone())
         || announced.mode() != (local == null ? view.mode : Mode.NORMAL)) {
@@ -442,9 +351,6 @@ public final class Gate extends GateState {
     }
   }
 
-  /**
-   * Resets what lasts for one outage: the growing time to retry, and the count of cancelled probes.
-   */
   private void onEntered(State state) {
     if (state != State.HALF_OPEN) {
       advice.reset();
@@ -468,7 +374,7 @@ public final class Gate extends GateState {
             }
           });
     }
-    // A standalone client has no cluster that could send events to the program's subscriptions.
+    // A standalone client has no cluster that could send these events.
     if (context.status.standalone && before.state() != after.state()) {
       context.subscriptions.forEach(subscription -> subscription.offer(name, before, after));
     }

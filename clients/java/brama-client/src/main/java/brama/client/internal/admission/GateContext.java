@@ -15,28 +15,9 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
-/**
- * What the gates of one client share: its settings, its log, and what it knows about the cluster.
- *
- * <p>A {@link Gate} admits or rejects the calls of one circuit. A client with 100 circuits has 100
- * gates and one context. The client's background threads write the volatile fields, and the gates
- * read them.
- *
- * <p>Terms:
- *
- * <ul>
- *   <li>standalone: the client is set to work without any cluster, as in tests.
- *   <li>quorum: a working majority of the cluster's nodes. A node without one can have out-of-date
- *       data.
- *   <li>regular report: the request in which the client sends all waiting outcomes to the cluster,
- *       about once a second.
- * </ul>
- */
+/** What the gates of one client share. Its background threads write the volatile fields. */
 public final class GateContext {
-  /**
-   * Is told when a circuit of a standalone client changes its state. Such a client has no cluster
-   * that could send these events. The method runs under the lock of the gate.
-   */
+  /** Is told of the changes in a standalone client, under the lock of the gate. */
   public interface Subscriber {
     void offer(CircuitName name, Snapshot before, Snapshot after);
   }
@@ -47,33 +28,24 @@ public final class GateContext {
   final Settings settings;
   final Log log;
 
-  /** Knows the times in which this process did not run, as in a long garbage collection. */
   final Stalls stalls;
 
   final ClientStatus status;
 
-  /** What a node with many clients asks of them, such as longer intervals and timeouts. */
   final Pace pace;
 
-  /** Takes the gates' requests to the part of the client that talks to the cluster. */
   final Uplink uplink;
 
   public final RejectionLog rejections;
   public final Set<Subscriber> subscriptions = ConcurrentHashMap.newKeySet();
 
-  /**
-   * The ids under which this client sends reports: the current one and the previous one. When the
-   * cluster tells one failing client to reject its own calls, it names that client by such an id.
-   */
+  /** The ids of the current session and the previous one. A suspension names a client by them. */
   public volatile List<String> sessions = List.of();
 
   /** The id of the cluster, from the last answer with a quorum. Empty before the first one. */
   public volatile String clusterId = "";
 
-  /**
-   * When a node last answered without a quorum. The client forgets this time when a node with a
-   * quorum tells it the current state of its circuits.
-   */
+  /** When a node last answered without a quorum. Current views reset this. */
   public volatile long noQuorumAt = -Clock.NEVER;
 
   public GateContext(
@@ -87,7 +59,6 @@ public final class GateContext {
     rejections = new RejectionLog(log);
   }
 
-  /** Returns whether a node has lately answered without a quorum. */
   public boolean lacksQuorum(long now) {
     return now < noQuorumAt + NO_QUORUM_MEMORY + pace.extraTime;
   }

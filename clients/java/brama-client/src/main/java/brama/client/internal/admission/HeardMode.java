@@ -8,34 +8,8 @@ import java.util.List;
 import java.util.function.ObjLongConsumer;
 
 /**
- * Remembers an operator's order for a circuit while the cluster has lost its majority. Needs the
- * lock of the circuit's {@link Gate}, the object that admits or rejects its calls.
- *
- * <p>A <i>mode</i> is an operator's order to reject all calls of a circuit ({@code forced_open}),
- * or to admit all. A client normally learns it from a <i>view</i>, the message in which a node says
- * what to do with a circuit. A node has a <i>quorum</i> while it is part of a working majority of
- * the nodes. The client ignores the views of a node without a quorum, because they can be out of
- * date. But an old order is better than none, so the client remembers the mode of such a view: the
- * <i>heard mode</i>.
- *
- * <p>For example, an operator forces a circuit open for an hour, and then two of the three nodes
- * fail. A process that starts now gets no valid view, and would call the dependency. The third node
- * still tells it the mode, so the process rejects calls for the rest of the hour.
- *
- * <p>The client obeys a heard mode only after it has found no quorum. One of these is enough for
- * that:
- *
- * <ul>
- *   <li>Each node has answered without a quorum, or has failed.
- *   <li>A call has waited for a valid view, and its wait has run out.
- *   <li>The client is <i>offline</i>: it has had no working cluster for 3 s (by default).
- * </ul>
- *
- * <p>Nodes can disagree. Each view has a <i>revision</i>, a number that rises with each change in
- * the cluster, and the view with the highest revision wins. If that view has no mode, the client
- * takes the mode as lifted.
- *
- * <p>See "Modes without a quorum" in docs/internals/protocol.md.
+ * Keeps the mode that nodes without a quorum have told. Needs the gate's lock. See "Heard modes" in
+ * docs/internals/mechanisms.md.
  */
 public final class HeardMode {
   private final GateState gate;
@@ -63,11 +37,7 @@ public final class HeardMode {
     this.setView = setView;
   }
 
-  /**
-   * Takes the view of a node without a quorum, if it is newer than all views so far.
-   *
-   * @param from the id of the node's cluster. Only views of the first such cluster count
-   */
+  /** Takes the newest view of the first cluster that answers. {@code from} is that cluster's id. */
   public void hear(Json view, String from, long now) {
     if (!cluster.isEmpty() && !cluster.equals(from)) {
       return;
@@ -77,7 +47,6 @@ public final class HeardMode {
       message = view;
       heardAt = now;
       isPending = true;
-      // The client sends the tag of its view, so that a node can omit a view that has not changed.
       // The heard mode alters the gate's view, so the client needs the whole view again.
       if (view.has("mode") || gate.view.modeUntil != 0) {
         gate.tag = "";
@@ -104,18 +73,12 @@ public final class HeardMode {
     return isFinal && now < gate.view.modeUntil;
   }
 
-  /**
-   * Returns whether a call should wait although the client is offline. That is so if no node has
-   * told anything about this circuit yet, and a node without a quorum is there to tell its mode.
-   */
+  /** Returns whether an offline call should wait, because a node can still tell it a mode. */
   boolean isAwaited(long now) {
     return cluster.isEmpty() && gate.revision == 0 && gate.context.lacksQuorum(now);
   }
 
-  /**
-   * Copies the heard mode into the gate's view, if the client has found no quorum. If the heard
-   * view has no mode, or its mode has run out, this ends the mode of the gate's view instead.
-   */
+  /** Copies the heard mode, or its end, into the gate's view if the client has found no quorum. */
   void obey(long now) {
     if (!isPending || !(isDue || gate.isOffline(now))) {
       return;
@@ -130,10 +93,7 @@ public final class HeardMode {
     }
   }
 
-  /**
-   * Notes that a view from a node with a quorum has arrived. The client then forgets the heard
-   * mode. But if the heard view has the higher revision, its mode stays and is applied again.
-   */
+  /** A view with a quorum ends the heard mode, unless that has the higher revision. */
   void onView() {
     if (message.integer("revision", 0) > gate.revision && cluster.equals(gate.context.clusterId)) {
       isPending = true;
@@ -151,10 +111,7 @@ public final class HeardMode {
     isFinal = false;
   }
 
-  /**
-   * Returns a view that admits or rejects calls as {@code other} does. Its remaining fields, such
-   * as the rules for counting failures, come from the gate's current view.
-   */
+  /** Returns the gate's view with the admission of {@code other}. */
   private Json withModeOf(Json other) {
     Json view = Json.of("generation", gate.view.generation);
     for (String field : List.of("slow_ms", "classes", "offline")) {

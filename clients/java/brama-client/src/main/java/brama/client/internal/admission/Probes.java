@@ -8,57 +8,16 @@ import java.util.ArrayList;
 import java.util.List;
 
 /**
- * Tracks the probes of this process, and the calls inside and beside them. Needs the lock of the
- * circuit's {@link Gate}, the object that admits or rejects its calls.
- *
- * <p>A half-open circuit admits one call as a <i>probe</i> of its dependency, and rejects the
- * others. Two kinds of calls need an exception, because their rejection would spoil each probe, and
- * the circuit would never close.
- *
- * <p>An <i>inner call</i> is a guarded call of the same circuit that the probe's own code makes.
- * Its rejection would make the probe fail. So it passes.
- *
- * <p>A <i>sibling</i> is a call that begins beside the probe, before the probe is 100 ms old. Some
- * programs start several calls as a group, and cancel all of them at the first error. There, the
- * rejection of a sibling cancels the probe. So in such a program, siblings wait for the probe's
- * end. The client recognizes such a program by a probe that is cancelled soon after the rejection
- * of a sibling. It then <i>blames</i> that rejection. {@link Siblings} has this rule.
- *
- * <p>For example, a group starts 3 calls. The first becomes the probe, and succeeds after 80 ms.
- * The other two wait until the client has reported that success and the cluster has answered. The
- * circuit is then closed, and they pass.
- *
- * <p>Terms:
- *
- * <ul>
- *   <li>ticket: the object that stands for an admitted call until the call ends.
- *   <li>permit: the cluster's permission for one probe.
- *   <li>overdue sibling: a call that began together with a probe, and has waited too long for that
- *       probe's end. A few such calls are admitted beside the probe.
- *   <li>offline breaker: a classic breaker in this process. It decides while the client cannot
- *       reach the cluster, and while the cluster has suspended this client because only its calls
- *       fail.
- *   <li>generation: a number that the cluster raises each time a circuit changes its state, or
- *       begins to reject nearly all calls because its dependency is down. Only calls that were
- *       admitted in the current generation can change the state.
- * </ul>
- *
- * <p>See "Probes" in docs/internals/protocol.md.
+ * Tracks the probes of this process, and the calls inside and beside them. Needs the gate's lock.
+ * See "Probes" and "Siblings" in docs/internals/mechanisms.md.
  */
 public final class Probes {
-  /**
-   * How long a running probe affects other calls, because a probe can hang. After this time it is
-   * forgotten, unless siblings still wait for it.
-   */
+  /** A probe can hang, so it is forgotten after this time, unless siblings still wait for it. */
   static final long TIMEOUT = 30 * SECOND;
 
   private static final class Probe {
     final CallState ticket;
 
-    /**
-     * Knows whether this probe's siblings wait, and whether a rejection is blamed for its
-     * cancellation.
-     */
     final Siblings.OfProbe siblings;
 
     /** When the probe is forgotten, even if it has not ended. */
@@ -82,30 +41,23 @@ public final class Probes {
 
   private final GateState gate;
 
-  /**
-   * The probes that run, or whose report has no answer yet. All began in the current half-open
-   * period.
-   */
+  /** The probes of this half-open period that run, or whose report has no answer yet. */
   private final List<Probe> current = new ArrayList<>();
 
-  /** Learns from cancelled probes whether the siblings of later probes must wait. */
   private final Siblings rule = new Siblings();
 
   /** When a call was last rejected because it could not be the probe. */
   private long rejectedAt = -NEVER;
 
-  /** Whether all calls pass while a probe runs. See {@link #widen}. */
+  /** See {@link #widen}. */
   private volatile boolean wide;
 
   Probes(GateState gate) {
     this.gate = gate;
   }
 
-  /** Remembers a call that was admitted as a probe. */
   void add(CallState ticket, Caller caller) {
     var probe = new Probe(ticket, rule.onProbe(outage(), caller.hasWaitedForProbe));
-    // The caller's timeout has run during the wait for the permit, and can cancel the probe that
-    // much sooner. So that wait shortens the time in which a rejection is blamed.
     probe.siblings.onPermit(ticket.began - caller.askedAt);
     // A call that was rejected while this probe waited for its permit is a sibling too.
     if (rejectedAt >= caller.askedAt) {
@@ -118,10 +70,7 @@ public final class Probes {
 
   /** Returns whether a call on this thread belongs to a probe, and so needs no permit. */
   boolean includeCaller(long now) {
-    // First forget the probes that have hung for too long, or belong to an earlier half-open
-    // period.
     current.removeIf(probe -> now >= probe.keptUntil || !period().equals(probe.ticket.period));
-    // `Scope` knows which guarded calls surround the code on this thread.
     return Scope.isInsideProbe(gate)
         || (wide
             && current.stream()
@@ -129,11 +78,8 @@ public final class Probes {
   }
 
   /**
-   * Lets all calls of the circuit pass in this process whenever a probe runs, from now on.
-   *
-   * <p>The client recognizes an inner call by its thread. If a pool or a future moves that call to
-   * another thread, the client cannot recognize it, and rejects it. No probe could then succeed.
-   * This method runs after a probe has ended with such a rejection.
+   * Lets all calls pass whenever a probe runs. Inner calls are recognized by their thread, so no
+   * probe could succeed in a program that moves them to a pool.
    */
   void widen() {
     wide = true;
@@ -145,11 +91,8 @@ public final class Probes {
   }
 
   /**
-   * Returns whether a call must wait as the sibling of a probe. If so, that probe is remembered at
-   * least until the call gives up.
-   *
-   * @param askedAt when the call has asked for admission
-   * @param until when the call gives up
+   * Returns whether a call must wait as a sibling. Its probe is then kept {@code until} it gives
+   * up.
    */
   boolean detain(long askedAt, long until) {
     boolean waits = false;
@@ -182,10 +125,9 @@ public final class Probes {
     return false;
   }
 
-  /** Notes the rejection of a call, which can be blamed if a probe beside it is cancelled next. */
   void onRejected(Caller caller, long now) {
-    // A call that was interrupted, or has waited for a probe, is rejected because its caller has
-    // given up or has no time left. That also cancels the probe, so the rejection is not to blame.
+    // A caller that has given up or has no time left also cancels the probe, so its rejection is
+    // not to blame.
     if (caller.interrupted || caller.hasWaitedForProbe) {
       return;
     }
@@ -197,18 +139,11 @@ public final class Probes {
     }
   }
 
-  /**
-   * Notes that the circuit has closed, so that the cancellations of this outage no longer add up.
-   */
   void onClosed() {
     rule.onClosed();
   }
 
-  /**
-   * Notes that the current thread throws a rejection, and marks the probes that this thread has
-   * begun. If the thread then cancels such a probe, the client concludes that it has rejected an
-   * inner call.
-   */
+  /** Marks the probes of a thread that throws a rejection: it can be that of an inner call. */
   public void onThrown() {
     for (Probe probe : current) {
       probe.ticket.sawRejection |= Thread.currentThread().equals(probe.ticket.acquirer);
@@ -225,15 +160,12 @@ public final class Probes {
       if (ticket.cancelled) {
         probe.siblings.onProbeCancelled(now);
       } else if (outcome != Outcome.IGNORED) {
-        // The probe has shown a result. If its siblings have waited as an experiment and it has
-        // succeeded, the siblings of later probes wait too.
         probe.siblings.onProbeCounted(outcome == Outcome.SUCCESS);
       }
     }
     current.removeIf(probe -> probe.ticket == ticket && !reported);
   }
 
-  /** Notes that a report leaves with the outcomes of the probes that have ended. */
   void onSent() {
     current.forEach(probe -> probe.sent = probe.ended);
   }
@@ -243,19 +175,12 @@ public final class Probes {
     return current.removeIf(probe -> probe.sent);
   }
 
-  /**
-   * Returns a value that stays equal for as long as siblings must wait after a blamed rejection.
-   * With the cluster, it changes with the generation. With the offline breaker, it changes only
-   * when that breaker closes, and not when a probe fails.
-   */
+  /** Returns a value that stays equal for as long as a blame lasts. */
   private Object outage() {
     return gate.breaker == null ? gate.origin() : gate.breaker.outage;
   }
 
-  /**
-   * Returns a value that stays equal for one half-open period. With the cluster, it changes with
-   * the generation. With the offline breaker, it changes with each change of that breaker's state.
-   */
+  /** Returns a value that stays equal for one half-open period. */
   Object period() {
     return gate.breaker == null ? gate.origin() : gate.breaker.period;
   }

@@ -3,16 +3,9 @@ package brama.client.internal.admission;
 import brama.client.internal.admission.view.View;
 
 /**
- * Counts the recent calls and failures of this process, for a failure rate.
- *
- * <p>A policy can open a circuit by a rate, such as "half of the calls of the last 10 s have
- * failed, and there were at least 20 calls". The client checks that rule on its own calls for two
- * purposes. While it has a cluster, it reports its calls at once when they reach the rate. Without
- * a cluster, it opens a breaker in this process instead.
- *
- * <p>The <i>window</i> is the time that the rule looks back. It is divided into ten equal
- * <i>steps</i> with one bucket each, so its memory is constant. In a window of 10 s, each bucket
- * has the calls of one second. When a new step begins, the oldest bucket is dropped as a whole.
+ * Counts the recent calls and failures of this process, for its own rate and for the offline
+ * breaker. The window has ten steps with one bucket each, so its memory is constant. See "When to
+ * report" in docs/internals/mechanisms.md.
  */
 final class RateWindow {
   private static final int STEPS = 10;
@@ -44,10 +37,8 @@ final class RateWindow {
   }
 
   /**
-   * Returns whether the failures reach the rate, if missing calls up to the minimum count as
-   * successes. For example, take a rate of 0.5 and a minimum of 20 calls. 10 failures alone are too
-   * few calls for the rule. But 10 further successes would meet it, because 10 / 20 = 0.5. So this
-   * returns true, and the client must check the rule after successes too.
+   * Returns whether the rate is reached if the missing calls up to the minimum succeed. Then even a
+   * success can complete the rule.
    */
   boolean isHigh(View.Rules rules) {
     return allFailures > 0

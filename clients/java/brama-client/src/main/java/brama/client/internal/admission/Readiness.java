@@ -15,91 +15,32 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Says when the process should try its next call. Needs the lock of the circuit's {@link Gate}, the
- * object that admits or rejects its calls.
- *
- * <p>A consumer of a queue pauses while its calls would be rejected. It cannot wait for the circuit
- * to close. Only a call shows that the dependency is back, and if all consumers wait, nobody makes
- * that call. So each pause ends after a time, or with a new <i>view</i> (a node's message that says
- * what to do with the circuit's calls). The circuit is then <i>ready</i>: a call is worth trying,
- * although it can still be rejected.
- *
- * <p>The length of the pause depends on the circuit:
- *
- * <ul>
- *   <li>An open circuit rejects all calls, so the pause is the rest of its open period. A circuit
- *       that stays open for 40 s more is ready in 40 s.
- *   <li>A half-open circuit admits a few calls, and the process cannot know which. So it is ready
- *       until it rejects a call. That rejection begins a short pause, the <i>backoff</i>. The
- *       backoff lasts for the rejection's time to retry, but for at least 0.5 s and at most 5 s.
- *       After a rejection that says to retry in 3 s, the circuit is ready in 3 s.
- *   <li>In a <i>stop</i>, an adaptive circuit rejects nearly all calls because its dependency is
- *       down. It still admits a few, so it has the same backoff.
- *   <li>Any other circuit is ready, even if it rejects a part of the calls in an overload.
- * </ul>
- *
- * <p>Terms:
- *
- * <ul>
- *   <li>mode: an operator's order that overrules a circuit, such as to reject all its calls or to
- *       admit all.
- *   <li>hold: a short time in which new calls wait for the cluster's answer, because this process
- *       has just reported enough failures to open the circuit.
- *   <li>offline breaker: a classic breaker in this process. It decides while the client cannot
- *       reach the cluster, and while the cluster has suspended this client because only its calls
- *       fail.
- * </ul>
- *
- * <p>See "Readiness" in docs/internals/protocol.md.
+ * Says when the process should try its next call. Needs the gate's lock. See "Readiness" in
+ * docs/internals/mechanisms.md.
  */
 public final class Readiness {
-  /**
-   * Whether a consumer should pause. The adapter for Resilience4j needs this to show a pause as an
-   * open breaker, because the circuit's own state stays closed in a stop.
-   */
+  /** Lets the adapter for Resilience4j show a pause, although a stop leaves the circuit closed. */
   public enum Stage {
     /** The circuit is ready, and its ordinary state describes it. */
     READY,
-    /** The circuit is not ready. */
     PAUSED,
-    /**
-     * The circuit is ready, but the call will probably be rejected. That is so in a stop. It is
-     * also so if the view says open although its time has passed, and only a call fetches a new
-     * view.
-     */
+    /** The circuit is ready, but will probably reject the call, as in a stop. */
     TRYING
   }
 
-  /**
-   * What the circuit was like at the rejection that began the backoff. The backoff ends when any of
-   * these values changes.
-   *
-   * @param period a marker that changes when the circuit or its offline breaker changes its state
-   * @param admit whether the view says to admit all calls or none, or to ask the cluster
-   * @param mode the mode of the view
-   * @param down whether the circuit is in a stop
-   */
+  /** What the circuit was like when the backoff began. Any change ends the backoff. */
   private record Cause(Object period, Admit admit, Mode mode, boolean down) {}
 
-  /**
-   * The shortest backoff. It is also the pause if the open period is over, but the view that ends
-   * it has not arrived yet.
-   */
+  /** The shortest backoff, and the pause while the view that ends an open period is late. */
   private static final long SHORTEST = SECOND / 2;
 
-  /**
-   * The longest backoff. It is also the answer for a pause without an end, as in a mode that lasts
-   * until an operator lifts it. The consumer then asks again after this time.
-   */
+  /** The longest backoff, and the answer for a pause without an end. */
   private static final long LONGEST = 5 * SECOND;
 
   /** The result of {@link #knownPause} if the state implies no pause, and the backoff applies. */
   private static final long UNKNOWN = -1;
 
-  /**
-   * Callbacks that run after the {@link Stage} has changed, on the client's thread for listeners.
-   * The list can be changed without the lock.
-   */
+  /** Run on the thread of the listeners after the stage has changed. The list needs no lock. */
   public final List<Runnable> listeners = new CopyOnWriteArrayList<>();
 
   private final GateState gate;
@@ -111,10 +52,7 @@ public final class Readiness {
   /** The callbacks from {@link #watch}. Each wakes one consumer that sleeps through a pause. */
   private final Set<Runnable> waiters = new HashSet<>();
 
-  /**
-   * The latest time at which a sleeping consumer wakes by itself. If the circuit will be ready
-   * before that, all are woken.
-   */
+  /** When the last waiter wakes by itself. If the circuit is ready sooner, all are woken. */
   private long awaitedUntil;
 
   /** What the circuit was like when the backoff began, or null without a backoff. */
@@ -122,7 +60,6 @@ public final class Readiness {
 
   private long backoffEnd;
 
-  /** The stage at the time when the listeners were last told. */
   private Stage announced = Stage.READY;
 
   Readiness(GateState gate, Lane lane, Probes probes, Registration registration, HeardMode heard) {
@@ -143,9 +80,8 @@ public final class Readiness {
   }
 
   /**
-   * Returns the pause, as {@link #readyIn} does. If there is a pause, {@code wake} runs once as
-   * soon as the pause gets shorter or the client closes. {@code wake} runs with the lock, so it
-   * must not wait.
+   * Is {@link #readyIn}. During a pause, {@code wake} runs once if that gets shorter or the client
+   * closes. It runs with the lock, so it must not wait.
    */
   public long watch(Runnable wake, long now) {
     long pause = readyIn(now);
@@ -165,7 +101,6 @@ public final class Readiness {
     return waiters.size();
   }
 
-  /** Returns the stage now. An open {@link Lane} is the fast path of a circuit that admits all. */
   public Stage stage(long now) {
     View view = gate.view;
     if (readyIn(now) > 0) {
@@ -173,12 +108,10 @@ public final class Readiness {
     } else if (gate.breaker != null || lane.open != null) {
       return Stage.READY;
     }
-    // The view of an open circuit admits `NONE`, and `down` marks a stop.
     boolean tries = view.admit == Admit.NONE ? now >= view.retryAt : view.down;
     return tries ? Stage.TRYING : Stage.READY;
   }
 
-  /** Begins the backoff after a rejection, if the circuit is in a state that has one. */
   void onRejected(long retryAt, long now) {
     if (knownPause(now) == UNKNOWN) {
       cause = currentCause();
@@ -186,10 +119,7 @@ public final class Readiness {
     }
   }
 
-  /**
-   * Wakes the sleeping consumers and tells the listeners, after a change of the gate. Returns when
-   * this method must run again, because the stage can then change without any other event.
-   */
+  /** Wakes the waiters and tells the listeners. Returns when it must run again. */
   long publish(long now) {
     // Forget a backoff whose cause has ended. It must not apply again if the same cause comes back.
     if (cause != null && (now >= backoffEnd || !cause.equals(currentCause()))) {
@@ -213,41 +143,27 @@ public final class Readiness {
     return gate.view.admit == Admit.NONE && gate.view.retryAt > now ? gate.view.retryAt : NEVER;
   }
 
-  /**
-   * Returns the pause that the state of the circuit implies, or {@link #UNKNOWN}. It looks at the
-   * same things as the decision about a real call, in the same order: a missing view, the offline
-   * breaker, a hold, and the view. But it admits and counts nothing.
-   */
+  /** Returns the pause that the state implies, by the checks of {@link Decide} in their order. */
   private long knownPause(long now) {
     if (wouldAwaitView(now)) {
       return 0;
     }
     long pause = gate.breaker != null ? pauseOf(gate.breaker, now) : pauseOf(gate.view, now);
-    // In two cases, only a call makes the client ask the cluster for news. One is that its requests
-    // for permission to test the dependency get no answer. The other is that it has no stream, the
-    // connection on which a node sends new views by itself. A long pause would then hide a
-    // recovery, so the short backoff applies.
+    // Without a stream or without answers for permits, only a call asks the cluster for news. A
+    // long pause would then hide a recovery.
     boolean needsCall = now >= gate.unansweredAt || !gate.context.settings.stream;
     return pause > 0 && needsCall && !gate.isOffline(now) ? UNKNOWN : pause;
   }
 
-  /** Returns whether a call would now wait for a view, instead of being decided at once. */
   private boolean wouldAwaitView(long now) {
-    // The feed fetches views. Without one, or while the client is offline, no call waits. The
-    // exception is that a node without a majority can still tell a mode (`isAwaited`). No call
-    // waits either if such a mode already decides (`endsWaits`).
     ViewSource feed = gate.feed;
     if (feed == null || (gate.isOffline(now) && !heard.isAwaited(now)) || heard.endsWaits(now)) {
       return false;
     }
-    // A view is missing while the cluster does not have the circuit. A call then waits for the
-    // registration, which creates the circuit.
     return gate.view.isMissing() ? registration.wouldAwait(now) : now < feed.awaitUntil();
   }
 
   private long pauseOf(OfflineBreaker breaker, long now) {
-    // The program can choose to reject or allow all calls without the cluster, in place of the
-    // breaker.
     OfflineChoice choice = gate.offlineChoice();
     if (choice == OfflineChoice.REJECT) {
       return GateState.RETRY_OFFLINE;
@@ -265,7 +181,6 @@ public final class Readiness {
       long end = view.mode == Mode.FORCED_OPEN ? view.modeUntil : view.retryAt;
       return now < end ? restUntil(end, now) : SHORTEST;
     }
-    // A half-open circuit (`ASK`) and a stop (`down`) admit a few calls, so the backoff applies.
     return view.admit == Admit.ASK || view.down ? UNKNOWN : 0;
   }
 

@@ -14,46 +14,13 @@ import java.util.function.ObjLongConsumer;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Creates a circuit in the cluster, with the policy that the program has declared. Needs the lock
- * of the circuit's {@link Gate}, the object that admits or rejects its calls.
- *
- * <p>The cluster counts the calls of a circuit only after a client has <i>registered</i> it. Until
- * then the circuit is <i>missing</i>. The cluster removes idle circuits, so a later call can have
- * to register the circuit again.
- *
- * <p>But a circuit that somebody has <i>unregistered</i> on purpose must stay gone. So the client
- * tells the cluster when it last saw the circuit exist. If the circuit was unregistered after that,
- * the cluster does not create it again. That moment is a <i>revision</i>, a number that rises with
- * each change that the cluster stores.
- *
- * <p>An existing circuit normally keeps its policy, whatever a program declares. A program can
- * instead ask that the policy <i>follows the deployment</i>. Then the policy of the process that
- * has started last wins. For example, a rollout changes {@code max_attempts} from 5 to 10. The
- * first new process sets 10, and a process that started earlier cannot set 5 again.
- *
- * <p>If a declared policy does not apply, the node's answer has a <i>note</i> that says why. The
- * client logs each kind of note once for a circuit.
- *
- * <p>Terms:
- *
- * <ul>
- *   <li>view: the message in which a node of the cluster tells this client whether to admit the
- *       calls of a circuit, and when to report them.
- *   <li>handle: the object through which the program uses a circuit. A program can make several for
- *       one circuit.
- *   <li>standalone: the client is set to work without any cluster, as in tests.
- * </ul>
- *
- * <p>See "Register" in docs/internals/protocol.md.
+ * Creates a circuit in the cluster, with the policy that the program has declared. Needs the gate's
+ * lock. See "Registration" in docs/internals/mechanisms.md.
  */
 public final class Registration {
   /**
-   * What the program has said about a circuit when it has made a handle.
-   *
-   * @param policy the declared policy, or null if there is none
-   * @param followDeployment whether the policy follows the deployment, or null to use the client's
-   *     setting
-   * @param metadata the labels with which a missing circuit is registered
+   * The options of a {@code CircuitBuilder}. A null {@code followDeployment} leaves it to the
+   * client.
    */
   public record Declaration(
       @Nullable Json policy, @Nullable Boolean followDeployment, Map<String, String> metadata) {
@@ -65,7 +32,7 @@ public final class Registration {
   /** After the cluster has refused a registration, the client waits so long before the next one. */
   private static final long REFUSAL_PAUSE = 10 * SECOND;
 
-  /** The options of a policy that a standalone client can apply. It warns of all others. */
+  /** The options that a standalone client applies. It warns of all others. */
   private static final Set<String> LOCAL_OPTIONS =
       Set.of(
           "max_attempts", "expiry", "failure_rate_threshold", "minimum_calls", "window", "classes");
@@ -82,39 +49,27 @@ public final class Registration {
   private volatile @Nullable Json policy;
   private Map<String, String> metadata = Map.of();
 
-  /** Whether the declared policy follows the deployment. */
   private volatile boolean follows;
 
-  /**
-   * Whether the cluster has answered the request that this policy follows the deployment. Later
-   * registrations leave that request out.
-   */
+  /** Whether the cluster has answered the request to follow. Later registrations leave it out. */
   private volatile boolean hasFollowed;
 
-  /**
-   * The first policy that this process has sent to follow the deployment. If the same process later
-   * declares another policy, the cluster ignores that one and sends no note. So the client itself
-   * logs a warning.
-   */
+  /** The cluster ignores a second policy of one process without a note, so the client warns. */
   private @Nullable Json firstFollowed;
 
   /** The revision of the last view in which the circuit existed, or 0 if there was none. */
   private long seen;
 
   /**
-   * Until when calls wait for the answer to the registration. It is 0 while no registration is
-   * under way. After a request it is {@code NEVER}, until the first waiting call sets the real
-   * time.
+   * Until when calls wait for the registration. 0 without one; {@code NEVER} until a call waits.
    */
   private long awaitUntil;
 
   /** The earliest time for the next registration, after a refusal. */
   private long retryAt;
 
-  /** Whether the cluster has said that somebody has unregistered the circuit. */
   private boolean unregistered;
 
-  /** Whether the previous view said that the circuit is missing. */
   private boolean wasMissing;
 
   Registration(GateState gate, ObjLongConsumer<Json> setView) {
@@ -127,16 +82,13 @@ public final class Registration {
   }
 
   /**
-   * Returns whether only this object has the declared policy, because the cluster has not got it.
-   * The client then keeps the gate, even if the circuit is idle. Needs no lock.
+   * Returns whether the cluster lacks the declared policy, so the gate must stay. Needs no lock.
    */
   public boolean hasOnlyCopy() {
-    // A client is alone if it is standalone or closed, so that it can send nothing.
     return policy != null
         && (gate.context.status.isAlone() || gate.view.isMissing() || (follows && !hasFollowed));
   }
 
-  /** Takes the options of a handle, and sends them if they are new. */
   public void declare(Declaration options, long now) {
     GateContext context = gate.context;
     Json declared = options.policy;
@@ -150,20 +102,16 @@ public final class Registration {
       follows = follow;
       hasFollowed = false;
       retryAt = 0;
-      // While the circuit is missing, the client takes its rules from the declared policy. So read
-      // the same view again with the new policy.
+      // A missing circuit takes its rules from the declared policy.
       if (gate.view.isMissing()) {
         setView.accept(gate.view.json, gate.view.receivedAt);
       }
       if (context.status.standalone) {
         warnOfIgnoredOptions();
       } else if (!unregistered) {
-        // `uplink` sends the registration in the background.
         context.uplink.register(gate.name);
       }
     }
-    // The client has never seen the circuit exist, so register it, and let calls wait for the
-    // answer.
     if (seen == 0 && !context.status.isAlone()) {
       request(now);
     }
@@ -176,7 +124,6 @@ public final class Registration {
     return awaitUntil;
   }
 
-  /** Returns whether a call would wait in {@link #await}. */
   boolean wouldAwait(long now) {
     return now < awaitUntil || canRequest(now);
   }
@@ -192,14 +139,7 @@ public final class Registration {
     }
   }
 
-  /**
-   * Returns the entry by which a request to a node asks for this circuit's view.
-   *
-   * @param withTag whether to send the <i>tag</i>, the node's fingerprint of the view that the
-   *     client has. The node then leaves the view out if it has not changed
-   * @param registers whether the entry also registers the circuit. It does not after a recent
-   *     refusal, or if the circuit was unregistered
-   */
+  /** Returns the entry by which a request asks for this circuit's view, and can register it. */
   public Json wanted(boolean withTag, boolean registers) {
     Json wanted = Json.of("name", Json.of(gate.name), "seen", seen);
     wanted.put("tag", withTag && !gate.view.isMissing() ? gate.tag : null);
@@ -217,7 +157,6 @@ public final class Registration {
     unregistered = false;
   }
 
-  /** Notes a new view. {@code removed} is true if somebody has unregistered the circuit. */
   void onView(long revision, boolean removed) {
     boolean missing = gate.view.isMissing();
     hasFollowed = hasFollowed && !missing;
@@ -243,7 +182,6 @@ public final class Registration {
     }
   }
 
-  /** Notes that the cluster has answered the request that {@code sent} follows the deployment. */
   public void onFollowed(Json sent) {
     hasFollowed = hasFollowed || sent.equals(policy());
     // The note "refused" says that a policy did not apply. The next one then counts as the first.
@@ -256,9 +194,7 @@ public final class Registration {
 
   /** Returns whether to log a note of this kind. That is true at most once for each kind. */
   public boolean takeNote(String kind) {
-    // The note `kept` says that an existing circuit has kept its policy. Only the first
-    // registration asks to follow the deployment, so later ones can get this note although nothing
-    // is wrong.
+    // Only the first registration asks to follow, so later ones can get `kept` without a fault.
     return !(follows && kind.equals("kept")) && noted.add(kind);
   }
 
@@ -267,7 +203,6 @@ public final class Registration {
     awaitUntil = 0;
   }
 
-  /** Begins anew, because the cluster was replaced, as by a restore from a backup. */
   void onNewCluster() {
     insist();
     hasFollowed = false;
@@ -278,8 +213,7 @@ public final class Registration {
   }
 
   private void warnOfIgnoredOptions() {
-    // Name each option as the program knows it, without the unit. A window of time works without a
-    // cluster, but one of calls does not. The values false and "fixed" turn nothing on.
+    // Name each option as the program knows it. The values false and "fixed" turn nothing on.
     for (var option : policy().map().entrySet()) {
       String name = option.getKey().replaceFirst("_ms$", "");
       name =

@@ -10,20 +10,14 @@ import java.util.function.Consumer;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The running calls of a circuit that can become slow.
+ * The running calls that can become slow. A dependency that hangs ends no call, so a timer looks
+ * through them.
  *
- * <p>A policy can count a call as <i>slow</i> if it runs for longer than a given time. A dependency
- * that hangs ends no call, so the client cannot wait for the end. For example, with a time of 2 s,
- * a call that hangs for a minute must count after 2 s. So the client looks through these calls ten
- * times a second. A {@link CallState} is the object that stands for one running call.
- *
- * <p>Adding and removing a call must be cheap with many threads. So calls are stored in an array
- * with 32 <i>cells</i>, and the hash of the calling thread chooses the cell. A thread mostly runs
- * one call at a time, so its cell is mostly free. Only a call whose cell is taken goes into a
- * concurrent set, which is slower.
+ * <p>Adding and removing must be cheap with many threads. So the thread's hash chooses a cell of an
+ * array, and only a call whose cell is taken goes into a concurrent set.
  */
 public final class RunningCalls {
-  /** The value of a ticket's field {@code cell} if the call went into {@link #others}. */
+  /** The cell of a call in {@link #others}. */
   private static final int IN_MAP = -2;
 
   private static final int CELLS = 32;
@@ -51,10 +45,7 @@ public final class RunningCalls {
     }
   }
 
-  /**
-   * Removes a call that has ended. Nothing else empties a cell, and no other call takes a full one.
-   * So this needs no compare-and-set.
-   */
+  /** Nothing else empties a cell, and no other call takes a full one. So this needs no CAS. */
   void remove(CallState ticket) {
     if (ticket.cell >= 0) {
       requireNonNull(cells.get()).setRelease(ticket.cell, null);
@@ -63,10 +54,7 @@ public final class RunningCalls {
     }
   }
 
-  /**
-   * Runs {@code action} for each call that is slow now. A call in a cell stays there until it ends,
-   * so the action can get the same call again at the next run.
-   */
+  /** A slow call stays in its cell until it ends, so {@code action} can get it again. */
   void forSlow(long now, Consumer<CallState> action) {
     var array = cells.get();
     if (array == null) {

@@ -4,32 +4,13 @@ import brama.client.Circuit;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Tells which guarded calls surround the code that runs on a thread.
+ * Lets an inner call find its outer call. Each scope points to the one around it, and new threads
+ * inherit this chain. A scope is open while its call runs. See "Limit" and "Probes" in
+ * docs/internals/mechanisms.md.
  *
- * <p>Guarded calls can be nested, as when a guarded method uses a guarded HTTP client of the same
- * circuit. A circuit sometimes admits only one call at a time: while it is half-open, or in an
- * overload. It would then reject the <i>inner call</i>, and the <i>outer call</i> could never
- * succeed. So the inner call passes on the admission of its outer call.
- *
- * <p>For that, the client must find the outer call. So the work of that call runs in a
- * <i>scope</i>, an object of this class in a thread-local variable. Each scope points to the scope
- * around it, and new threads inherit this chain. A scope is <i>open</i> while its call runs.
- *
- * <p>Asynchronous adapters need one more rule. Such an adapter <i>detaches</i> a call: it gives up
- * the ticket while the work goes on. Later it tells the end of that work, as a <i>past call</i>. In
- * between, the scope stays open, but only on the thread that has made it.
- *
- * <p>Terms:
- *
- * <ul>
- *   <li>gate: the object that has all that this process knows about one circuit. It admits or
- *       rejects that circuit's calls.
- *   <li>ticket: the object that stands for an admitted call until the call ends.
- *   <li>probe: a real call that tests whether the dependency is back, while the circuit is
- *       half-open.
- *   <li>overdue sibling: a call that began together with a probe, and has waited too long for that
- *       probe's end. A few such calls are admitted beside the probe.
- * </ul>
+ * <p>An asynchronous adapter <i>detaches</i> a call: it gives up the ticket while the work goes on.
+ * Later it tells the end and the duration, as a <i>past call</i>. In between, the scope stays open
+ * only on the thread that has made it.
  */
 public final class Scope {
   /** The innermost scope around the code of a thread, and of the threads that it starts. */
@@ -39,11 +20,7 @@ public final class Scope {
   private final @Nullable Scope around;
   private final Thread thread = Thread.currentThread();
 
-  /**
-   * How many detached calls keep this scope open. The scope's own call is the first of them, and
-   * calls inside it can follow. Each past call on {@link #thread} takes one off. No other thread
-   * uses this field.
-   */
+  /** How many detached calls keep this scope open. Only {@link #thread} uses this field. */
   private int detached;
 
   private Scope(CallState ticket, @Nullable Scope around) {
@@ -51,7 +28,6 @@ public final class Scope {
     this.around = around;
   }
 
-  /** Runs {@code work} in a new scope of the ticket's call. */
   static <T extends @Nullable Object, E extends Throwable> T run(
       CallState ticket, Circuit.Work<T, E> work) throws E {
     Scope before = CURRENT.get();
@@ -71,7 +47,6 @@ public final class Scope {
     return find(gate) != null;
   }
 
-  /** Returns the innermost call of the gate's circuit that surrounds the current code, or null. */
   public static @Nullable CallState outerCall(GateState gate) {
     Scope scope = find(gate);
     return scope == null ? null : scope.ticket;
@@ -86,9 +61,8 @@ public final class Scope {
   }
 
   /**
-   * Keeps the scope open although its ticket is given up. The adapter's operator for Reactor needs
-   * that: it detaches its call, and only then subscribes to the work, on the same thread. The inner
-   * calls begin with that subscription.
+   * Keeps the scope open. The operator for Reactor detaches its call, and only then subscribes to
+   * the work, which begins the inner calls.
    */
   static void onDetach(CallState ticket) {
     Scope scope = find(ticket.gate());

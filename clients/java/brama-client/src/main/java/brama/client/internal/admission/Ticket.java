@@ -19,47 +19,13 @@ import java.util.concurrent.ThreadLocalRandom;
 import org.jspecify.annotations.Nullable;
 
 /**
- * An admitted call, with all that is needed to count its end. The program ends the call through the
- * methods of {@link Call}. Only the first end counts, and {@link #count} does that work.
- *
- * <p>The circuit can change while a call runs, and a late outcome must not change its new state. So
- * the ticket remembers the circuit's <i>generation</i>, a number that the cluster raises at each
- * change of the state. For example, a call is admitted in generation 7. It hangs while the circuit
- * opens (8), becomes half-open (9) and closes (10), and then it fails. Its ticket still says 7, so
- * the failure cannot open the circuit again.
- *
- * <p>Terms:
- *
- * <ul>
- *   <li>gate: the object that has all that this process knows about one circuit. It admits or
- *       rejects that circuit's calls.
- *   <li>origin: the id of the cluster and the generation at the time when a call was admitted.
- *   <li>probe: a real call that tests whether the dependency is back, while the circuit is
- *       half-open.
- *   <li>permit: the cluster's permission for one probe.
- *   <li>sibling: a call of the same circuit that begins beside a probe, before that probe is 100 ms
- *       old. It can have to wait for the probe's end.
- *   <li>overdue sibling: a call that began together with a probe, and has waited too long for that
- *       probe's end. A few such calls are admitted beside the probe.
- *   <li>slot: the place of one running call. In an overload, the cluster limits how many slots each
- *       client has.
- *   <li>inner call: a call that begins inside another call of the same circuit, which is its
- *       <i>outer call</i>.
- *   <li>stop: an adaptive circuit rejects nearly all calls of the fleet without opening, because
- *       its dependency is down.
- *   <li>slow call: a call that runs for longer than a time that the policy sets. It counts as slow
- *       at that moment, even if it never ends.
- *   <li>lane: the fast path on which the calls of a healthy circuit are admitted and counted
- *       without a lock. It is <i>open</i> while calls may use it.
- *   <li>past call: a call of which the client learns only after its end, with its duration. The
- *       adapter for Resilience4j counts calls in this way.
- *   <li>stall: a time in which this process did not run, as in a long garbage collection.
- * </ul>
+ * An admitted call, which the program ends through the methods of {@link Call}. These classify the
+ * end, and {@link #count} counts the first one. {@link Scope} explains detached and past calls. See
+ * "Decide" in docs/internals/mechanisms.md.
  */
 public final class Ticket extends CallState implements Call {
   private final Gate gate;
 
-  /** Has the program's rules for which errors and results count as failures. */
   private final Handle handle;
 
   public Ticket(Gate gate, Handle handle, Origin origin, long began, long slow) {
@@ -73,11 +39,7 @@ public final class Ticket extends CallState implements Call {
     return gate;
   }
 
-  /**
-   * Returns whom an error is about. If another call has succeeded while this one ran, the
-   * dependency works. A timeout while waiting for a pool's connection is then the caller's own
-   * trouble.
-   */
+  /** A success of another call meanwhile shows that a pool's timeout is this process's trouble. */
   private FailureKind kindOf(Throwable error) {
     return FailureKind.of(error, gate.succeededAt > began);
   }
@@ -96,8 +58,7 @@ public final class Ticket extends CallState implements Call {
   @Override
   public <T extends @Nullable Object, E extends Throwable> T inside(Circuit.Work<T, E> work)
       throws E {
-    // The scope lets inner calls find this call. A call that only borrows a slot gets no scope, so
-    // that it cannot lend the slot on after its owner has ended.
+    // A call that only borrows a slot gets no scope, or it could lend the slot on after its owner.
     return probe || overdue || hasOwnSlot() ? Scope.run(this, work) : work.call();
   }
 
@@ -108,7 +69,6 @@ public final class Ticket extends CallState implements Call {
 
   @Override
   public Outcome succeedWith(@Nullable Object result) {
-    // A result can hide a failure, as unfinished work can. The client then logs a warning.
     noteIfUnseen(result, Results.of(result));
     return succeed();
   }
@@ -121,8 +81,7 @@ public final class Ticket extends CallState implements Call {
   @Override
   public Outcome fail(Throwable error) {
     Throwable cause = Throwables.unwrap(error);
-    // A probe that its own circuit has rejected from inside says nothing about the dependency, so
-    // `endWith` ignores it. Otherwise the classifier describes the error for the report.
+    // A rejection by its own circuit says nothing about the dependency, so `endWith` ignores it.
     return isRejectedInside(cause)
         ? endWith(cause)
         : end(
@@ -132,13 +91,11 @@ public final class Ticket extends CallState implements Call {
   @Override
   public Outcome failUnlessLocal(Throwable error) {
     FailureKind kind = kindOf(error);
-    // Some programs cancel a group of calls when one is rejected. If the rejection of a sibling has
-    // cancelled this probe, that is no failure of the dependency.
+    // A probe that the rejection of a sibling has cancelled is no failure of the dependency.
     boolean bySibling =
         probe
             && kind == FailureKind.CANCELLED
             && gate.get(() -> gate.probes.onCancelled(this, Clock.read()));
-    // `CALLER` is a mistake of the caller, trouble in its process, or a rejection by a circuit.
     return kind == FailureKind.CALLER || bySibling ? endWith(error) : fail(error);
   }
 
@@ -162,21 +119,17 @@ public final class Ticket extends CallState implements Call {
     if (!isRunning()) {
       return Outcome.IGNORED;
     } else if (sawRejection && Thread.currentThread().equals(acquirer)) {
-      // The probe's thread has thrown a rejection, and now leaves the probe's `try` block. So an
-      // inner call was rejected. From now on, all calls pass while a probe runs.
+      // The thread has thrown a rejection inside the probe's `try` block: that of an inner call.
       gate.probes.widen();
     }
     cancelled = true;
-    // A cancelled call is ignored, unless it has run for the program's drop limit. `dropped` then
-    // makes it a timeout.
     Cause failure = handle.classifier().dropped(duration(Clock.read()));
     return end(failure == null ? Outcome.IGNORED : Outcome.FAILURE, failure);
   }
 
   @Override
   public void forget() {
-    // An adapter gives up the ticket, and later tells the call's end as a past call. A probe must
-    // still end, so that another call can probe.
+    // A probe must still end, so that another call can probe.
     if (probe) {
       cancelled = true;
       ignore();
@@ -188,8 +141,7 @@ public final class Ticket extends CallState implements Call {
 
   @Override
   public void detach() {
-    // As in `forget`, but the call keeps its slot until the adapter tells its end as a past call.
-    // Inner calls on this thread can still find it.
+    // The call keeps its slot until the adapter tells its end as a past call.
     if (cohort != null && isRunning()) {
       Scope.onDetach(this);
       if (!cohort.isShared()) {
@@ -200,21 +152,15 @@ public final class Ticket extends CallState implements Call {
     forget();
   }
 
-  /** Ends the call as its result says. */
   public void endWithResult(@Nullable Object result, Results kind) {
     if (kind != Results.HTTP) {
       noteIfUnseen(result, kind);
     }
-    // The classifier applies the program's rules to the result. `load` is true for an adaptive
-    // circuit.
     Cause failure = handle.classifier().failureOf(result, kind, gate.report.load());
     end(failure == null ? Outcome.SUCCESS : Outcome.FAILURE, failure);
   }
 
-  /**
-   * Logs a warning if the result can hide a failure that the client does not see, as unfinished
-   * work or an HTTP response can.
-   */
+  /** Warns if the result can hide a failure, as unfinished work or an HTTP response can. */
   public void noteIfUnseen(@Nullable Object result, Results kind) {
     handle.classifier().noteIfUnseen(gate.name, result, kind);
   }
@@ -226,8 +172,6 @@ public final class Ticket extends CallState implements Call {
     if (kind == FailureKind.CANCELLED) {
       return cancel();
     } else if (kind == FailureKind.CALLER) {
-      // The probe has failed because its own inner call was rejected. From now on, all calls pass
-      // while a probe runs.
       if (isRejectedInside(error)) {
         gate.probes.widen();
       }
@@ -235,7 +179,6 @@ public final class Ticket extends CallState implements Call {
     } else if (classifier.ignores(error)) {
       return ignore();
     }
-    // The program can declare that an error counts as a success.
     return classifier.accepts(error)
         ? succeed()
         : end(Outcome.FAILURE, classifier.describe(error, kind, gate.view));
@@ -265,8 +208,8 @@ public final class Ticket extends CallState implements Call {
   }
 
   /**
-   * Ends the call and counts it, without running code of the program. Returns the outcome as it has
-   * counted, or null if the call had already ended.
+   * Ends the call without running code of the program. Returns how it has counted, or null if it
+   * had already ended.
    */
   public @Nullable Outcome count(Outcome outcome, @Nullable Cause failure) {
     int was = becomeEnded();
@@ -276,16 +219,14 @@ public final class Ticket extends CallState implements Call {
     gate.running.remove(this);
     gate.load.end(this, outcome, failure);
     Stalls stalls = gate.context.stalls;
-    // A plain success is counted on the lane, if that is open. All other ends take the gate's lock.
+    // A plain success is counted on the lane, if that is open. All other ends take the lock.
     Lane.Open lane = gate.lane.open;
-    // A low random number chooses the call to be reported at once. If the node wants no success at
-    // once, the constant 1 avoids drawing a number.
+    // If the node wants no success at once, the constant 1 avoids drawing a number.
     double draw =
         lane != null && lane.share() == 0 && outcome == Outcome.SUCCESS
             ? 1
             : ThreadLocalRandom.current().nextDouble();
-    // `takes` says that the call has the lane's origin, and is not chosen for a report at once.
-    // `resumedAt` is the end of the last stall of 3 s or more, and an earlier call takes the lock.
+    // A call from before a pause of the process takes the lock too.
     if (outcome == Outcome.SUCCESS
         && was == RUNNING
         && !probe
@@ -308,8 +249,6 @@ public final class Ticket extends CallState implements Call {
     if (outcome == Outcome.SUCCESS) {
       gate.succeededAt = now;
     }
-    // The report has the call's duration only for an adaptive circuit, whose node asks for the
-    // `load`.
     Cause reported =
         failure == null
             ? null

@@ -9,18 +9,7 @@ import java.util.ArrayList;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 
-/**
- * Tests when a client that has lost its cluster probes a dead dependency.
- *
- * <p>Such a client decides with a breaker in its process, the <i>offline breaker</i>. A
- * <i>probe</i> is a call that this breaker admits to test the dependency. The offline breaker can
- * <i>inherit</i> its opening from the fleet's circuit, without any failure in this process. {@link
- * OwnBreaker} then times the probes. It models the breaker that the process would have without
- * Brama, and takes rejected calls for failures.
- *
- * <p>After a failed probe, the next one comes in 5 s while the process has had too few real
- * failures to open a breaker. After that, it comes when the model would probe, but in at least 5 s.
- */
+/** See "Own breaker" in docs/internals/mechanisms.md. */
 class OwnBreakerTest {
   /**
    * Simulates 200 s of an outage, and returns the seconds at which the process probes. The circuit

@@ -24,31 +24,8 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
 /**
- * Tests how long a consumer of a queue is told to pause before its next call.
- *
- * <p>A circuit is <i>ready</i> if a call is worth trying now. An open circuit is ready when its
- * open period ends. In a <i>stop</i>, an adaptive circuit rejects nearly all calls because its
- * dependency is down, but admits a few. So it is ready until it rejects a call. That rejection
- * begins a pause, the <i>backoff</i>: the rejection's time to retry, but at least 500 ms and at
- * most 5,000 ms.
- *
- * <p>The <i>stage</i> sums this up. It is {@code PAUSED} during a pause, {@code TRYING} if the
- * circuit is ready but will probably reject the call, and else {@code READY}.
- *
- * <p>The tests need no cluster and do not sleep. They hand views to one gate, and set its time.
- * Plain numbers in the tests are milliseconds. The fields with times are in nanoseconds.
- *
- * <p>Terms:
- *
- * <ul>
- *   <li>gate: the object that has all that this process knows about one circuit. It admits or
- *       rejects that circuit's calls.
- *   <li>view: the message in which a node of the cluster tells this client whether to admit the
- *       calls of a circuit, and when to report them.
- *   <li>generation: a number that the cluster raises each time a circuit changes its state, or
- *       begins to reject nearly all calls because its dependency is down. Only calls that were
- *       admitted in the current generation can change the state.
- * </ul>
+ * Hands views to one gate, and sets its time. Plain numbers are milliseconds, and fields with times
+ * are nanoseconds. See "Readiness" in docs/internals/mechanisms.md.
  */
 class ReadinessTest {
   // The fields of four views. FORCED is a circuit that an operator has opened without an end.
@@ -66,7 +43,7 @@ class ReadinessTest {
   private static final class Session implements Uplink, ViewSource {
     final List<String> requests = new ArrayList<>();
 
-    /** From this time on, the client is <i>offline</i>: it decides without the cluster. */
+    /** From this time on, the client is offline: it decides without the cluster. */
     long offlineAt = NEVER;
 
     /** Until this time, the view counts as out of date, and a call would wait for a new one. */

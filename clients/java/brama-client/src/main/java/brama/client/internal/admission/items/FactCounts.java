@@ -9,26 +9,13 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Counts the failures of one report item by their facts, for the item's field {@code facts}.
- *
- * <p>An <i>item</i> is the part of a report that has outcomes of one circuit. The <i>facts</i> of a
- * failure are what the client reads from the error, such as its status and the provider's code.
- * From them, the cluster tells a wrong request from an outage. The <i>class</i> of a failure is the
- * name for which a policy can have a rule, such as "503" or the type of the error.
- *
- * <p>Failures share one entry if they have the same class, and their facts differ at most in times,
- * such as the call's duration. For example, three declined cards give one entry with the class
- * {@code CardError}, the status 402, and 3 failures. An item has at most 16 entries. The entry of
- * the newest failure comes last.
+ * Counts the failures of one item by their class and their facts. The newest comes last. See
+ * "Items" in docs/internals/mechanisms.md.
  */
 public final class FactCounts {
   private static final int MAX_ENTRIES = 16;
 
-  /**
-   * The most that the facts of one circuit may add to a request, because a node refuses a request
-   * that is too large. The <i>weight</i> of JSON is the length of its text, or more if it has many
-   * objects and lists.
-   */
+  /** The most {@link Json#weigh} of a circuit's facts, because a node refuses large requests. */
   private static final int MAX_WEIGHT = 125_000;
 
   private record Entry(String errorClass, Facts facts, long failures) {}
@@ -47,7 +34,6 @@ public final class FactCounts {
     }
   }
 
-  /** Returns whether this failure can be added without dropping its facts. */
   boolean hasRoomFor(@Nullable Cause failure) {
     return entries.size() < MAX_ENTRIES
         || failure == null
@@ -64,10 +50,7 @@ public final class FactCounts {
     }
   }
 
-  /**
-   * Adds the entries of another item. An item counts a limited number of classes, which {@code
-   * results} has. An entry whose class is not among them keeps its facts, but loses its class.
-   */
+  /** An entry whose class has no room in {@code results} keeps its facts, but loses its class. */
   void addAll(FactCounts other, Tally results) {
     for (Entry entry : other.entries) {
       add(results.hasClass(entry.errorClass) ? entry.errorClass : "", entry.facts, entry.failures);

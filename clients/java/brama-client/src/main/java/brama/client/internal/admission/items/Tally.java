@@ -10,28 +10,10 @@ import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Describes a sequence of calls for a report to the cluster: their counts, their classes and their
- * order.
- *
- * <p>A client does not report each call. It adds outcomes up in <i>items</i>, the entries of a
- * report. An item has a <i>summary</i> of counts, from which the cluster can still tell failures in
- * a row. For example, the calls F F S F F F S F (F for a failure, S for a success) give 6 failures
- * and 2 successes. They begin with 2 failures (<i>leading</i>), end with 1 failure
- * (<i>trailing</i>), and have at most 3 failures in a row (<i>longest</i>).
- *
- * <p>A <i>class</i> is a kind of failure, such as "503". The tally counts the failures of at most
- * 16 classes. A call is <i>slow</i> if it runs for longer than the policy allows.
- *
- * <p>A policy can look at the last so many calls, and then needs their <i>order</i>. The order is a
- * list of <i>runs</i>, each of which is a stretch of equal outcomes. A run is written as one
- * number: 4 times its length, plus 0 for successes, 1 for failures, or 2 for slow calls. So three
- * successes are 4 * 3 + 0 = 12, two failures are 4 * 2 + 1 = 9, and both together are {@code [12,
- * 9]}. An order of more than 256 runs is left out of the report.
- *
- * <p>See "Items" in docs/internals/protocol.md.
+ * The summary, the classes and the order of a sequence of calls. See "Items" in
+ * docs/internals/mechanisms.md.
  */
 public final class Tally {
-  /** The kinds of outcomes. The summary has one count for each. */
   public enum Kind {
     FAILURES,
     SUCCESSES,
@@ -52,14 +34,11 @@ public final class Tally {
   private long leadingFailures;
   private long longestFailures;
   private long trailingFailures;
-  // The failures by class. Each count is an array with one element, so that raising it allocates
-  // nothing.
+  // Each count is an array with one element, so that raising it allocates nothing.
   private final Map<String, long[]> classes = new HashMap<>();
   private final List<Long> earlierRuns = new ArrayList<>();
 
-  /**
-   * The last run, which can still grow, as its number in the order. It is 0 before the first call.
-   */
+  /** The last run of the order: 4 times its length, plus the code of its kind. 0 without calls. */
   private long run;
 
   public long calls() {
@@ -123,14 +102,7 @@ public final class Tally {
             .put("trailing_failures", trailingFailures));
   }
 
-  /**
-   * Returns the fields of an item.
-   *
-   * @param sample all calls since the last regular report, which the client sends about once a
-   *     second. The cluster computes failure rates from these. Null if it needs no rates
-   * @param withOrder whether to add the order. That describes {@code sample} if there is one, and
-   *     else this tally
-   */
+  /** Returns the fields of an item. The order describes {@code sample} if there is one. */
   Json encode(@Nullable Tally sample, boolean withOrder) {
     Json counts = Json.of();
     classes.forEach((name, count) -> counts.put(name, count[0]));

@@ -2,14 +2,7 @@ package brama.client.internal.admission.rejection;
 
 import brama.client.internal.admission.view.View;
 
-/**
- * The cause of a rejection. The log and the rejection's message show the cause and its explanation.
- * docs/operate/rejected.md says what an operator can do about each.
- *
- * <p>A <i>probe</i> is a call with which a half-open circuit tests its dependency. <i>Shedding</i>
- * is how an adaptive circuit answers an overload or an outage: it rejects a part of the calls,
- * without opening. A <i>view</i> is a node's last message about the circuit.
- */
+/** The cause of a rejection. docs/operate/rejected.md says what an operator can do about each. */
 public enum RejectionKind {
   OPEN("its calls have failed, or somebody has opened it"),
   HALF_OPEN("it admits only probes"),
@@ -26,18 +19,13 @@ public enum RejectionKind {
     this.explanation = explanation;
   }
 
-  /**
-   * Returns whether this cause is just the circuit's state. A rejection names the state anyway, so
-   * its message then needs no cause.
-   */
+  /** A rejection names the state anyway, so its message then needs no cause. */
   public boolean isState() {
     return this == OPEN || this == HALF_OPEN;
   }
 
   /**
-   * Returns the explanation. It never quotes the text of a failure, which can be private. For
-   * shedding, it is the reason in the view. That is safe, because the cluster writes that text
-   * itself.
+   * Quotes no failure, which can be private. The cluster itself writes the reason of a shedding.
    */
   public String explain(View view) {
     return this == SHEDDING

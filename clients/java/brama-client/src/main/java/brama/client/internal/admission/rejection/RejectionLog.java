@@ -14,16 +14,9 @@ import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Logs when this process starts and stops rejecting the calls of a circuit. A thread may use it
- * while it holds the lock of a circuit.
- *
- * <p>An outage can reject thousands of calls a second, on hundreds of circuits. So the log has no
- * line for a single rejection. It has one line when a circuit begins to reject calls, and one when
- * it admits all again. A circuit gets one such pair in 10 s, and the client names circuits in at
- * most 20 lines in a <i>period</i> of 10 s. Further changes are only counted.
- *
- * <p>For example, if 100 circuits open at once, the log names 20 of them. After the period, it says
- * "80 more circuits reject calls".
+ * Logs when this process starts and stops rejecting the calls of a circuit. An outage can reject
+ * thousands of calls a second on hundreds of circuits, so the lines are limited. A thread may use
+ * it while it holds the lock of a gate.
  */
 public final class RejectionLog {
   /** The time between two pairs of lines of a circuit. */
@@ -37,7 +30,6 @@ public final class RejectionLog {
 
   private record LastFailure(Cause failure, long at) {}
 
-  /** The rejections of one circuit. */
   public static final class Entry {
     private final CircuitName circuit;
 
@@ -53,7 +45,6 @@ public final class RejectionLog {
     /** Whether the log names the circuit, or only counts it. */
     private boolean named;
 
-    /** The earliest time for the circuit's next pair of lines. */
     private long quietUntil = -NEVER;
 
     public Entry(CircuitName circuit) {
@@ -94,10 +85,7 @@ public final class RejectionLog {
     this.log = log;
   }
 
-  /**
-   * Takes a rejection. A null {@code cause} says that the circuit admits all calls again. Needs the
-   * circuit's lock.
-   */
+  /** Takes a rejection, or a null {@code cause} for a circuit that admits all. Needs its lock. */
   public void note(Entry entry, @Nullable RejectionKind cause, String explanation, long now) {
     if (cause == entry.cause && explanation.equals(entry.explanation)) {
       return;

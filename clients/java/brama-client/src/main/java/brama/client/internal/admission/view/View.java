@@ -17,48 +17,13 @@ import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /**
- * A node's instructions for one circuit, read from JSON into fields.
- *
- * <p>The rules of a policy run in the cluster, which sends each client only the result: the
- * <i>view</i>. It says whether to admit calls, and when to report their outcomes. It also has a few
- * simple rules for the time in which the client must decide alone.
- *
- * <p>A node sends durations and no times, because the clocks of machines differ. For example, the
- * view of an open circuit says to admit no call, and to retry after 60,000 ms. The client turns
- * that into a time of its own clock, 60 s after the view has arrived. All times and durations in
- * this class are in nanoseconds.
- *
- * <p>Terms:
- *
- * <ul>
- *   <li>offline breaker: a classic breaker in this process. It decides while the client cannot
- *       reach the cluster, and while the cluster has suspended this client because only its calls
- *       fail.
- *   <li>hold: a short time in which new calls wait for the cluster's answer, because this process
- *       has just reported enough failures to open the circuit.
- *   <li>mode: an operator's order that overrules a circuit, such as to reject all its calls or to
- *       admit all.
- *   <li>class: the kind of a failure, such as "timeout" or "503". A policy can have a rule for each
- *       class.
- *   <li>slow call: a call that runs for longer than a time that the policy sets. It counts as slow
- *       at that moment, even if it never ends.
- *   <li>shedding: an adaptive circuit rejects a part of the calls without opening, because its
- *       dependency is overloaded or down.
- *   <li>ramp: a time after a circuit has closed, in which the part of the calls that it admits
- *       rises gradually to all.
- *   <li>regular report: the request in which the client sends all waiting outcomes to the cluster,
- *       about once a second.
- *   <li>standalone: the client is set to work without any cluster, as in tests.
- * </ul>
+ * A view, read from JSON into fields. Its times are nanoseconds of this process's clock. See "Gates
+ * and views" in docs/internals/mechanisms.md.
  */
 public final class View implements ClassRules {
-  /** What the client does with a new call. */
   public enum Admit {
-    /** Admit the call, unless shedding or a ramp rejects it. */
     ALL,
-    /** Reject the call. */
     NONE,
-    /** Ask the cluster whether this call may test the dependency. The circuit is half-open. */
     ASK,
     /** The cluster does not have the circuit, or no view has arrived yet. */
     MISSING
@@ -67,49 +32,24 @@ public final class View implements ClassRules {
   /**
    * The rules of the offline breaker.
    *
-   * @param failures so many failures in a row open the breaker; {@code Long.MAX_VALUE} without such
-   *     a rule
-   * @param rate the breaker also opens if this fraction of the recent calls has failed; 0 without
-   *     such a rule
-   * @param minCalls the rate applies only if there are at least so many recent calls
-   * @param window for how long a call counts as recent
-   * @param open how long the breaker stays open
+   * @param failures those in a row that open it; {@code Long.MAX_VALUE} without such a rule
+   * @param rate the fraction of failures in the {@code window} that opens it; 0 without such a rule
+   * @param open how long it stays open
    */
   public record Rules(long failures, double rate, long minCalls, long window, long open) {}
 
   /**
    * The rule for one class of failures.
    *
-   * @param ignored whether failures of this class do not count
-   * @param holdAfter so many failures of this class in a row begin a hold
-   * @param implied whether the node has added the rule, and no user. The node does that for wrong
-   *     requests, such as "404", so that these begin no hold
+   * @param implied whether the node has added it, so that wrong requests begin no hold
    */
   public record ClassRule(boolean ignored, long holdAfter, boolean implied) {}
 
   /**
-   * Says what the client reports, and which outcomes cannot wait for the next regular report.
+   * The view's {@code report}. "When to report" in protocol.md has each field.
    *
-   * <p>A large fleet cannot report each outcome at once. There the client <i>samples</i> calls: it
-   * chooses some at random, and reports those at once. The cluster then counts failures in a row
-   * only among the sampled calls.
-   *
-   * @param failures whether to report each failure at once
-   * @param nextSuccess whether to report the first success after this view at once
-   * @param slowCalls whether to report each slow call at once
-   * @param retryAfter whether to report a failure at once if the dependency has said when to retry
-   * @param share the probability with which a success is sampled. It is negative if the client does
-   *     not sample, so that all calls count
-   * @param failureFactor a failure is so many times more likely to be sampled than a success
-   * @param burst if the failures that begin a hold took at most this time each on average, all of
-   *     them count as sampled
-   * @param every the longest time between two regular reports
-   * @param everyCalls after so many calls, the regular report is sent before its time
-   * @param rates whether regular reports must have the counts from which the cluster computes rates
-   * @param load whether reports must say how many calls run and how long they take, from which an
-   *     adaptive circuit detects an overload
-   * @param order whether reports must list the order of the outcomes, for a policy that looks at
-   *     the last so many calls
+   * @param share negative if the client does not sample, so that all calls count
+   * @param load whether reports have the load, as for an adaptive circuit
    */
   public record Reporting(
       boolean failures,
@@ -149,10 +89,7 @@ public final class View implements ClassRules {
   /** The rules of the offline breaker if no node has sent any. */
   static final Json DEFAULT_RULES = Json.of("failures", 5, "open_ms", 60_000);
 
-  /**
-   * The longest open time of the offline breaker, if its rules come from a declared adaptive
-   * policy.
-   */
+  /** The longest open time of the offline breaker under a declared adaptive policy. */
   private static final long ADAPTIVE_PAUSE = 3 * SECOND;
 
   private static final Pattern STATUS = Pattern.compile("[45][0-9][0-9]");
@@ -161,15 +98,9 @@ public final class View implements ClassRules {
   public final State state;
   public final Mode mode;
 
-  /**
-   * A number that the cluster raises each time the circuit changes its state, or begins to reject
-   * nearly all calls because its dependency is down. The client reports it with each outcome, so
-   * that a call from an earlier state cannot change the present one. It is -1 for a missing
-   * circuit.
-   */
+  /** -1 for a missing circuit. */
   public final long generation;
 
-  /** Why the circuit rejects calls: usually the text of the last failure. */
   public final @Nullable String reason;
 
   /** When the open period ends, or {@code NEVER} if the view states no end. */
@@ -189,15 +120,14 @@ public final class View implements ClassRules {
 
   public final Rules offline;
 
-  /** The node's whole message. */
   public final Json json;
 
   public final long receivedAt;
 
-  /** Whether the view limits how many calls this client may run at a time, in an overload. */
+  /** Whether the view limits the running calls. */
   public final boolean limited;
 
-  /** Whether an adaptive circuit rejects nearly all calls, because its dependency is down. */
+  /** Whether the circuit is in a stop. */
   public final boolean down;
 
   /** The fraction of the calls that is admitted during shedding, or -1 without shedding. */
@@ -208,13 +138,7 @@ public final class View implements ClassRules {
 
   private final long rampTime;
 
-  /**
-   * Reads a message that has arrived now.
-   *
-   * <p>The rules for classes and for the offline breaker normally come from the message. If the
-   * cluster does not have the circuit, it cannot know the policy. The rules then come from {@code
-   * policy}, which the program has declared, and from defaults where that says nothing.
-   */
+  /** The declared {@code policy} gives the rules while the cluster does not have the circuit. */
   public View(Json json, Json policy, boolean standalone, long now) {
     this.json = json;
     receivedAt = now;
@@ -233,8 +157,7 @@ public final class View implements ClassRules {
     down = json.object("rejection").is("down");
     rampFrom = now - Clock.millis(json.object("ramp"), "elapsed_ms", 0);
     rampTime = Clock.millis(json.object("ramp"), "total_ms", 0);
-    // A standalone client makes a view by itself when the program sets a mode. Such a view has no
-    // rules, so the declared policy applies there too.
+    // The view that a standalone client makes for a mode has no rules either.
     boolean declared = isMissing() || !json.has("offline");
     Json base = json.has("offline") ? json.object("offline") : DEFAULT_RULES;
     offline = rules(base, declared ? policy : Json.EMPTY, standalone);
@@ -250,18 +173,13 @@ public final class View implements ClassRules {
     }
   }
 
-  /**
-   * Returns whether the client has no valid view of the circuit. Either the cluster lacks the
-   * circuit, or no working cluster has answered yet. In the second case the view can still have a
-   * mode, from a node that is cut off from the others.
-   */
+  /** Returns whether the cluster lacks the circuit, or has not answered. A heard mode can apply. */
   public boolean isMissing() {
     return generation < 0;
   }
 
   /**
-   * Returns the key in {@link #classes} for a class: the class itself, or else the range of a
-   * status, such as "5xx" for "503". Returns "" if neither has a rule.
+   * Returns the key in {@link #classes}: the class, or else its range such as "5xx", or else "".
    */
   String ruleOf(String errorClass) {
     if (classes.containsKey(errorClass)) {
@@ -284,16 +202,11 @@ public final class View implements ClassRules {
   }
 
   /**
-   * Returns the key in {@link #classes} whose rule counts a failure, or "" if there is none.
-   *
-   * <p>The rule for the failure's class comes first. Without one, the client looks for an implied
-   * rule for the status or the code that the dependency has answered. For example, an SDK's error
-   * can have the class "NotFoundException" and the status 404. The implied rule for "404" then
-   * applies.
+   * Returns the key of the rule that counts a failure, or "". If its class has none, an implied
+   * rule for its status or code applies, such as "404" for a {@code NotFoundException}.
    */
   public String ruleFor(Cause failure) {
     String rule = ruleOf(failure.errorClass());
-    // The facts are what the client has read from the error, such as a status or a code.
     Facts facts = failure.facts();
     if (!rule.isEmpty() || facts == null) {
       return rule;
@@ -318,7 +231,6 @@ public final class View implements ClassRules {
     if (shedShare >= 0) {
       return shedShare;
     }
-    // A ramp admits the fraction of its time that has passed, but at least the fraction "min".
     return now >= rampUntil() || rampTime == 0
         ? 1
         : Math.max(
