@@ -4,7 +4,7 @@ use brama_core::command::reply::Kept;
 use brama_core::policy::{
     AddedOption, EffectivePolicy, GlobalOptions, InheritedOptions, Origin, Policy, PolicyChange, PolicyOption,
 };
-use brama_core::{FeatureLevel, Name, Refusal, with_option_fields};
+use brama_core::{Name, Refusal, with_option_fields};
 
 use super::option_value::{EffectiveValue, SetValue, expiry};
 use crate::v1;
@@ -27,9 +27,8 @@ pub fn policy(message: Option<v1::Policy>) -> Result<Policy, Refusal> {
     Ok(policy)
 }
 
-/// Converts an effective policy that a node sent. A node of an older release does not send the
-/// [`AddedOption`]s: they get their built-in values. Options, rules and sources that only a newer
-/// node knows are left out.
+/// Converts an effective policy that a node sent. Options, rules and sources that only a newer node
+/// knows are left out.
 ///
 /// # Errors
 /// [`Refusal::InvalidArgument`] that names `policy.expiry`.
@@ -48,21 +47,7 @@ pub fn effective_policy(message: v1::EffectivePolicy) -> Result<EffectivePolicy,
             }
         };
     }
-    let sent = with_option_fields!(convert);
-    // Newer nodes always send a window.
-    if message.window.is_some() {
-        return Ok(sent);
-    }
-    let mut first = sent.all_values();
-    for option in AddedOption::ALL {
-        first.clear_added(option);
-    }
-    Ok(EffectivePolicy {
-        initial_expiry_ms: sent.initial_expiry_ms,
-        max_expiry_ms: sent.max_expiry_ms,
-        own: sent.own,
-        ..EffectivePolicy::resolve_values(FeatureLevel::FIRST, &[&first])
-    })
+    Ok(with_option_fields!(convert))
 }
 
 fn first_options_of(names: &[String]) -> Vec<PolicyOption> {

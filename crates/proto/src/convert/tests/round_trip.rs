@@ -111,17 +111,6 @@ fn effective_policies_survive_a_round_trip() {
         let message = v1::EffectivePolicy::from(&policy);
         assert_eq!(effective_policy(message).unwrap(), policy);
     }
-    let of_first_release = v1::EffectivePolicy {
-        max_attempts: 7,
-        expiry: never(true),
-        expiry_strategy: v1::ExpiryStrategy::Fixed.into(),
-        ..Default::default()
-    };
-    let read = effective_policy(of_first_release).unwrap();
-    assert_eq!((read.max_attempts, read.expiry), (7, Expiry::Never));
-    let built_in = EffectivePolicy::default();
-    assert_eq!((read.window, read.ramp_min), (built_in.window, built_in.ramp_min));
-    assert_eq!(read.slow_call_rate_threshold, 1.0);
 }
 
 #[test]
