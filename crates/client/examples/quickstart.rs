@@ -155,7 +155,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     match payments.try_acquire().await {
         Ok(permit) => match charge(30).await {
             Ok(_) => permit.success(),
-            Err(reason) => permit.failure(reason),
+            Err(error) => permit.complete(Classified::Failure(error)),
         },
         Err(error) => println!("30: {error}"),
     }

@@ -83,7 +83,7 @@ fn observe() {
 }
 
 async fn fail(circuit: &Circuit) {
-    let failed = async { Err::<(), _>("SECRET") };
+    let failed = async { Err::<(), _>("no login for ann, password=SECRET") };
     circuit.call(failed).await.unwrap_err();
 }
 
@@ -115,6 +115,7 @@ async fn a_circuit_is_logged_and_exported_when_it_opens_and_closes() {
     assert_eq!((counts(), gauge(circuit.name())), ([0, 0], Some(2.0)));
     fail(&circuit).await;
     assert_eq!(counts(), [1, 0]);
+    assert_eq!(lines("shop / opens", "no login for ann, password=***").len(), 1);
 
     // The dependency is still down: this is no news.
     cluster.set_state(&circuit, StateName::HalfOpen).await.unwrap();
@@ -147,6 +148,22 @@ async fn a_circuit_is_logged_and_exported_when_it_opens_and_closes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_rejection_is_not_logged_with_an_old_failure() {
+    observe();
+    let cluster = FakeCluster::start().await.unwrap();
+    let circuit = cluster.client().unwrap().circuit("forgets");
+    circuit.register(Policy::new()).await.unwrap();
+    fail(&circuit).await;
+    tokio::time::sleep(Duration::from_secs(61)).await;
+    cluster.set_state(&circuit, StateName::Open).await.unwrap();
+    fail(&circuit).await;
+    assert_eq!(
+        ["rejects calls", "no login"].map(|text| lines("forgets", text).len()),
+        [1, 0]
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn decisions_without_the_cluster_are_logged_once() {
     observe();
     let cluster = FakeCluster::start().await.unwrap();
@@ -168,6 +185,10 @@ async fn decisions_without_the_cluster_are_logged_once() {
         assert_eq!(lines("", "about calls without the cluster").len(), period);
         let open = lines("alone", "rejects calls (offline)");
         assert_eq!(open.len(), period, "{open:?}");
+        assert!(
+            open.iter().all(|line| line.contains("no login for ann")),
+            "{open:?}"
+        );
         assert_eq!(gauge(circuit.name()), Some(2.0));
         cluster.reconnect();
         wait_until("connected", || is_in(Mode::Connected)).await;
@@ -294,7 +315,7 @@ async fn a_circuit_outside_the_scopes_is_logged_and_affects_no_other() {
     assert_eq!((stats.acknowledged, stats.refused, stats.waiting), (20, 20, 0));
     assert_eq!(lines("forbidden", "refuses the outcomes").len(), 1);
 
-    // The watch continues, also with more scopes than the client asks about.
+    // The watch continues, also with many denied scopes.
     for (others, state) in [(0, StateName::Open), (40, StateName::Closed)] {
         for number in 0..others {
             drop(service.scoped(format!("other-{number}"), "unseen").decide());

@@ -22,8 +22,8 @@ use proc_macro::TokenStream;
 ///   time is cancelled and counts as a failure. `From<Elapsed>` creates the function's error.
 /// - `on_error = path`: a `fn(&E) -> Classified`, which decides what an error means for the
 ///   circuit, or a `fn(&E) -> Failure`, if every error is a failure. By default every error is one,
-///   and `E` must implement `Display`. The reason is the first line of the error and its causes,
-///   without secrets. The errors that `Classified::from_error` names are ignored.
+///   and `E` must implement `Display`. The errors that `Classified::from_error` names are ignored.
+///   The whole fleet gets the reason of a `Failure`, but not the text of a `Classified`.
 /// - `fallback = path`: a function that runs instead when the call is not allowed. Its parameters
 ///   are those of the guarded function and a `NotMade`. It is async if the guarded function is.
 ///   Without a fallback, `From<NotMade>` creates the guarded function's error.

@@ -11,7 +11,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use brama_client::{CallError, CallOutcome, Circuit, Error, Failure, HttpStatus, OwnedPermit, Policy};
+use brama_client::{
+    CallError, CallOutcome, Circuit, Classified, Error, Failure, HttpStatus, OwnedPermit, Policy,
+};
 use bytes::Bytes;
 use http::{HeaderMap, Response, StatusCode};
 use tokio::sync::Notify;
@@ -55,6 +57,8 @@ enum Known {
     /// A status from 400 on, with the start of its body.
     Error(Box<(StatusCode, HeaderMap, Vec<u8>)>),
     Failure(Box<Failure>),
+    /// The text of a library's error, which can name hosts and certificates.
+    NoConnection(String),
 }
 
 impl Guard {
@@ -154,7 +158,8 @@ impl Call {
         let failure = Failure::new(problem.sentence.as_ref());
         let failure = match problem.kind {
             Kind::UpstreamTimeout => failure.class("timeout"),
-            Kind::UpstreamUnreachable | Kind::UpstreamFailed => failure,
+            Kind::UpstreamFailed => failure,
+            Kind::UpstreamUnreachable => return self.known = Known::NoConnection(failure.reason),
             _ => return,
         };
         self.known = Known::Failure(Box::new(self.take_failure().unwrap_or(failure)));
@@ -165,6 +170,7 @@ impl Call {
             Known::Nothing | Known::Success => None,
             Known::Error(error) => HttpStatus::failure_of(error.0, &error.1, &error_codes::find(&error.2)),
             Known::Failure(failure) => Some(*failure),
+            Known::NoConnection(text) => Some(Failure::new(text)),
         }
     }
 }
@@ -172,6 +178,7 @@ impl Call {
 impl Drop for Call {
     fn drop(&mut self) {
         let is_known = !matches!(self.known, Known::Nothing);
+        let has_error_text = matches!(self.known, Known::NoConnection(_));
         let failure = self.take_failure();
         self.metrics.running_calls.fetch_sub(1, Relaxed);
         self.metrics.count_call(match failure {
@@ -180,6 +187,9 @@ impl Drop for Call {
             None => CallOutcome::Ignored,
         });
         match (self.permit.take(), failure) {
+            (Some(permit), Some(failure)) if has_error_text => {
+                permit.complete(Classified::Failure(failure.reason))
+            }
             (Some(permit), Some(failure)) => permit.failed(failure),
             (Some(permit), None) if is_known => permit.success(),
             (Some(permit), None) => permit.ignore(),

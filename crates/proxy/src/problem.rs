@@ -20,7 +20,7 @@ pub(crate) enum Kind {
 }
 
 /// An error of the proxy. Its sentence has nothing of the request or the response, so it can be
-/// the reason of a failure.
+/// the reason of a failure. Only that of [`Kind::UpstreamUnreachable`] has the text of an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Problem {
     pub(crate) kind: Kind,

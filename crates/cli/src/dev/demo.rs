@@ -6,7 +6,7 @@ use std::cell::Cell;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use brama_client::{Circuit, Client, Policy};
+use brama_client::{Circuit, Client, Policy, Reasons};
 use futures::future::select_all;
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -191,7 +191,11 @@ impl Replica {
         number: usize,
     ) -> Result<Self, brama_client::Error> {
         let host = format!("{}-{number}", service.name);
-        let builder = Client::builder().endpoints(endpoints).timeout(TIMEOUT);
+        // The simulated errors are literals, and have no type that an operator could read.
+        let builder = Client::builder()
+            .endpoints(endpoints)
+            .timeout(TIMEOUT)
+            .reasons(Reasons::Text);
         let client = builder.actor(service.name).origin(&host).connect().await?;
         let mut circuits = Vec::new();
         for &(Dependency(name, fault), rate) in service.dependencies {

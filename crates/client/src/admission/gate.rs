@@ -376,20 +376,10 @@ impl Gate {
         self.is_watched
     }
 
-    /// Whether the cluster decides about the circuit. With `needs_stream`, a stream must also keep
-    /// the view up to date.
+    /// Whether the cluster decides about the circuit, and a stream keeps the view up to date.
     #[cfg(feature = "testing")]
-    pub(crate) fn is_known(&self, needs_stream: bool) -> bool {
-        !matches!(self.phase, Phase::Unknown | Phase::Offline) && (!needs_stream || self.is_watched)
-    }
-
-    /// Handles a list of all circuits that lacks this one. `revision` is that of the list. Returns
-    /// true if the cluster had the circuit before, and the program has a registration for it.
-    ///
-    /// Somebody may then have unregistered the circuit on purpose. So the client must not simply
-    /// register it again.
-    pub(crate) fn is_missing_at(&self, revision: u64) -> bool {
-        self.view.state.is_some() && revision >= self.view.revision && self.registration.get().is_some()
+    pub(crate) fn is_known(&self) -> bool {
+        !matches!(self.phase, Phase::Unknown | Phase::Offline) && self.is_watched
     }
 
     /// Whether the circuit is closed, and no hold, suspension, ramp or shedding limits its calls.

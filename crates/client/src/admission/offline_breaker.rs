@@ -64,10 +64,6 @@ use super::outcomes::pending_item::PendingItem;
 use super::outcomes::recorded::Outcomes;
 use super::view::{CachedView, FORCED_OPEN, KnownStatus, ModeId, Ramp, underlying_reason};
 
-/// The target of this module's log lines. It has an older name of the module, because programs
-/// filter their logs by it.
-const LOG_TARGET: &str = "brama_client::logic::local_breaker";
-
 /// The Raft term of all commands. The machine needs one, and here it never changes.
 const TERM: u64 = 1;
 /// The most openings in a row that a new breaker replays. They matter if the policy makes the open
@@ -590,7 +586,7 @@ impl OfflineBreaker {
         self.try_apply(time, command)?
             .inspect_err(|refusal| {
                 let name = &self.name;
-                tracing::error!(target: LOG_TARGET, %refusal, %name, "the local breaker refused a command");
+                tracing::error!(%refusal, %name, "the local breaker refused a command");
             })
             .ok()
     }

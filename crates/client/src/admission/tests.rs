@@ -36,10 +36,10 @@ use brama_core::circuit::StateName;
 use brama_core::command::query::{CircuitStatus, Totals};
 use brama_core::command::reply::{Admission, ItemReply};
 use brama_core::command::{PermitId, ReportItem};
-use brama_core::event::{Event, EventKind};
 use brama_core::policy::EffectivePolicy;
 use brama_core::report::Outcome;
 use brama_core::{CircuitName, ClusterTime, SharedMetadata};
+use brama_proto::v1;
 
 use super::gate::Phase;
 use super::*;
@@ -106,8 +106,12 @@ impl Test {
         self.adapt(Some(view(status)));
     }
 
-    pub(super) fn on_event(&mut self, event: &Event) {
-        self.adapt(self.gate.view_after_event(event, TIME));
+    /// The circuit has this state, and `failures` consecutive failures.
+    pub(super) fn on_change(&mut self, state: StateName, generation: u64, revision: u64, failures: u32) {
+        self.on_status(&CircuitStatus {
+            failure_count: failures,
+            ..status(state, generation, revision)
+        });
     }
 
     pub(super) fn on_reply(&mut self, reply: &ItemReply, reason: Option<&Arc<str>>) {
@@ -116,7 +120,12 @@ impl Test {
 
     /// Tells the gate that the cluster does not have the circuit at this revision.
     pub(super) fn on_missing(&mut self, revision: u64) {
-        self.adapt(Some(status_views::missing(revision, false)));
+        let message = v1::CircuitView {
+            admit: v1::Admit::Missing.into(),
+            revision,
+            ..Default::default()
+        };
+        self.adapt(Some(View::new(message, None, TIME)));
     }
 
     /// Decides about a new call. `None`: the call would have to wait.
@@ -275,29 +284,6 @@ pub(super) fn closed(generation: u64, revision: u64) -> Test {
     circuit
 }
 
-/// An event after which the circuit has this state, and `failures` consecutive failures.
-pub(crate) fn event(
-    kind: EventKind,
-    state: StateName,
-    generation: u64,
-    revision: u64,
-    failures: u32,
-) -> Event {
-    Event {
-        revision,
-        time: ClusterTime::from_micros(2_000_000),
-        kind,
-        previous_state: Some(state),
-        new_state: Some(state),
-        failure_count: failures,
-        reason: Some("why".into()),
-        generation,
-        count: 1,
-        openings_in_a_row: 1,
-        ..Event::default()
-    }
-}
-
 #[test]
 fn only_failures_and_the_success_after_one_are_reported_at_once() {
     let mut circuit = closed(1, 1);
@@ -318,7 +304,7 @@ fn only_failures_and_the_success_after_one_are_reported_at_once() {
     assert!(!circuit.take_urgent());
     assert_eq!(circuit.take_items()[0].summary.successes, 2);
     // A success is also urgent after a failure of another client.
-    circuit.on_event(&event(EventKind::Failure, StateName::Closed, 1, 2, 1));
+    circuit.on_change(StateName::Closed, 1, 2, 1);
     circuit.call(Outcome::Success);
     assert!(circuit.take_urgent());
 }
@@ -328,9 +314,9 @@ fn outcomes_belong_to_the_generation_of_their_admission() {
     let mut circuit = closed(1, 1);
     let late = [circuit.admit(), circuit.admit()];
     circuit.call(Outcome::Success);
-    circuit.on_event(&event(EventKind::CircuitOpened, StateName::Open, 2, 2, 5));
+    circuit.on_change(StateName::Open, 2, 2, 5);
     circuit.reject();
-    circuit.on_event(&event(EventKind::CircuitReset, StateName::Closed, 3, 3, 0));
+    circuit.on_change(StateName::Closed, 3, 3, 0);
     circuit.call(Outcome::Success);
     circuit.end(late[0], Outcome::Success);
     circuit.end(late[1], Outcome::Failure);
@@ -352,7 +338,7 @@ fn outcomes_belong_to_the_generation_of_their_admission() {
 fn older_messages_of_another_node_are_ignored() {
     let mut circuit = closed(4, 10);
     circuit.on_status(&status(StateName::Open, 3, 8));
-    circuit.on_event(&event(EventKind::CircuitOpened, StateName::Open, 3, 9, 5));
+    circuit.on_change(StateName::Open, 3, 9, 5);
     circuit.on_missing(9);
     assert_eq!(circuit.state(), (Phase::Closed, 4));
     circuit.on_missing(11);
@@ -360,10 +346,9 @@ fn older_messages_of_another_node_are_ignored() {
     circuit.on_status(&status(StateName::Closed, 4, 10));
     assert_eq!(circuit.state().0, Phase::NotRegistered);
     // A circuit that is registered again has a higher generation than before.
-    circuit.on_event(&event(EventKind::Registration, StateName::Closed, 6, 12, 0));
+    circuit.on_change(StateName::Closed, 6, 12, 0);
     assert_eq!(circuit.state(), (Phase::Closed, 6));
-    // The reply to a report says "open" before the event of the opening arrives. The event then
-    // adds its details.
+    // The reply to a report says "open" before the view of the opening arrives.
     let reply = ItemReply::Counted {
         late: false,
         state: StateName::Open,
@@ -372,9 +357,13 @@ fn older_messages_of_another_node_are_ignored() {
     };
     circuit.on_reply(&reply, Some(&"boom".into()));
     assert_eq!(circuit.state(), (Phase::Open, 7));
-    circuit.on_event(&event(EventKind::Failure, StateName::Closed, 6, 13, 5));
+    circuit.on_change(StateName::Closed, 6, 13, 5);
     assert_eq!(circuit.state().0, Phase::Open);
-    circuit.on_event(&event(EventKind::CircuitOpened, StateName::Open, 7, 14, 5));
+    circuit.on_status(&CircuitStatus {
+        last_reason: Some("why".into()),
+        expires_at: None,
+        ..status(StateName::Open, 7, 14)
+    });
     let rejection = circuit.reject();
     assert_eq!(
         (rejection.reason.as_deref(), rejection.retry_after),
@@ -390,24 +379,24 @@ fn messages_of_another_cluster_replace_the_cached_state() {
     assert!(circuit.is_fast(), "until the first message");
     circuit.on_status(&status(StateName::Open, 2, 3));
     assert_eq!(circuit.state(), (Phase::Open, 2));
-    circuit.on_event(&event(EventKind::CircuitReset, StateName::Closed, 3, 4, 0));
+    circuit.on_change(StateName::Closed, 3, 4, 0);
     assert_eq!(circuit.state(), (Phase::Closed, 3));
 }
 
 #[test]
-fn an_event_ends_the_pause_after_a_refused_permit() {
+fn a_new_view_ends_the_pause_after_a_refused_permit() {
     let mut circuit = closed(1, 1);
-    circuit.on_event(&event(EventKind::CircuitHalfOpened, StateName::HalfOpen, 2, 2, 0));
+    circuit.on_change(StateName::HalfOpen, 2, 2, 0);
     let mut wait = circuit.wait();
     let may_request = |circuit: &mut Test| matches!(circuit.poll(&mut circuit.wait()), Next::Acquire { .. });
     assert!(may_request(&mut circuit));
     assert!(!may_request(&mut circuit), "one permit, one request");
     assert!(matches!(circuit.answer(&mut wait, None), Next::Decided(Err(_))));
     assert!(!may_request(&mut circuit));
-    // Another client has the permit, and then returns it.
-    circuit.on_event(&event(EventKind::ProbeGranted, StateName::HalfOpen, 2, 3, 0));
+    // A response repeats the unchanged view. The stream sends one when a permit is free again.
+    circuit.update(view(&status(StateName::HalfOpen, 2, 3)), Source::Sync);
     assert!(!may_request(&mut circuit));
-    circuit.on_event(&event(EventKind::ProbeExpired, StateName::HalfOpen, 2, 4, 0));
+    circuit.update(view(&status(StateName::HalfOpen, 2, 4)), Source::Stream);
     assert!(may_request(&mut circuit));
 }
 

@@ -178,11 +178,6 @@ impl Gate {
         }
     }
 
-    /// Notes that no stream keeps the view up to date any more.
-    pub(crate) fn end_watching(&mut self) {
-        self.is_watched = false;
-    }
-
     /// Handles a cluster that was replaced, for example by a restore from a backup. The new
     /// cluster's revisions have nothing to do with the known ones, so its next view counts as
     /// newer. Until that view comes, the cached one decides.

@@ -16,9 +16,6 @@ use tokio::sync::{Notify, watch};
 
 use crate::base::lost_time::{MIN_PAUSE, Stalled};
 
-/// Programs filter their logs by this released name.
-const LOG_TARGET: &str = "brama_client::process::stalls";
-
 /// A tick that is this late shows a stall.
 const MIN_STALL: Duration = Duration::from_millis(250);
 /// The stalls that are remembered.
@@ -138,7 +135,7 @@ impl Ticker {
             }
         });
         if let Err(error) = spawned {
-            tracing::warn!(target: LOG_TARGET, %error, "could not start a thread; the client does not notice stalls");
+            tracing::warn!(%error, "could not start a thread; the client does not notice stalls");
             return None;
         }
         *running = Arc::downgrade(&ticker);

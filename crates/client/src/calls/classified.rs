@@ -3,13 +3,13 @@
 
 use std::error::Error;
 
-use brama_core::limits::MAX_CLASS_BYTES;
 use brama_core::report::meaning::{Facts, MAX_CODES, Meaning};
 use http::{HeaderMap, StatusCode};
 
 use crate::calls::layer::{Classify, HttpStatus, ending_by, forbidden_for_now, with_headers};
 use crate::client::circuit::Circuit;
 use crate::outcome::classified::Classified;
+use crate::outcome::facts::is_known_code;
 use crate::outcome::failure::Failure;
 use crate::types::call_error::CallError;
 
@@ -36,7 +36,7 @@ impl HttpStatus {
     /// # Ok(()) }
     /// ```
     ///
-    /// The reason of an error also has its causes.
+    /// An error counts as in [`Classified::from_error`].
     pub fn with_headers<R, S, H>(status: S, headers: H) -> HttpStatusAndHeaders<S, H>
     where
         S: Fn(&R) -> StatusCode,
@@ -52,10 +52,10 @@ impl HttpStatus {
     /// codes from the body, the most specific first. Any other 4xx is a failure too if its code is
     /// known to mean throttling, as DynamoDB's `ThrottlingException` with a 400.
     ///
-    /// The cluster gets the status, the time to retry, and the first four codes that match
-    /// `[A-Za-z][A-Za-z0-9_.-]{0,63}`. The reason has only the status.
+    /// The cluster gets the status, the time to retry, and the first four codes that have a known
+    /// meaning: other words of a body can be private. The reason has only the status.
     pub fn failure_of(status: StatusCode, headers: &HeaderMap, codes: &[String]) -> Option<Failure> {
-        let codes = codes.iter().filter(|code| is_code(code));
+        let codes = codes.iter().filter(|code| is_known_code(code));
         let facts = Facts {
             codes: codes.take(MAX_CODES).cloned().collect(),
             ..Facts::default()
@@ -70,14 +70,6 @@ impl HttpStatus {
             ..failure
         })
     }
-}
-
-fn is_code(code: &str) -> bool {
-    code.len() <= MAX_CLASS_BYTES
-        && code.starts_with(|first: char| first.is_ascii_alphabetic())
-        && code
-            .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte))
 }
 
 impl<R, E, S, H> Classify<R, E> for HttpStatusAndHeaders<S, H>

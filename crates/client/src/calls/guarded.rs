@@ -14,8 +14,8 @@ use crate::types::error::Error;
 
 impl Circuit {
     /// Makes a call if the circuit allows it, and reports the outcome: `Ok` is a success, `Err` is
-    /// a failure with the error's text as [reason](crate::Failure::reason). The errors that
-    /// [`Classified::from_error`] names are ignored. [`Circuit::call_with`] has the details.
+    /// a failure with [a reason](crate::Reasons). The errors that [`Classified::from_error`] names
+    /// are ignored. [`Circuit::call_with`] has the details.
     ///
     /// Errors such as `anyhow::Error` add their causes to their text; for others use
     /// [`Classified::from_result`].

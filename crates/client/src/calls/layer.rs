@@ -26,7 +26,8 @@ use crate::client::circuit::Circuit;
 use crate::outcome::classified::Classified;
 use crate::outcome::ending::Ending;
 use crate::outcome::failure::Failure;
-use crate::outcome::{class, retry_after, url_secrets};
+use crate::outcome::origin::Origin;
+use crate::outcome::{class, reason, retry_after, type_reason, url_secrets};
 use crate::types::call_error::{CallError, NotMade};
 
 /// Decides what the result of a call means for its circuit: for services, and for
@@ -36,7 +37,8 @@ pub trait Classify<R, E> {
     fn classify(&self, result: Result<&R, &E>) -> Classified;
 
     /// What a failure says beyond its reason: its class, and when to try again. Called with the
-    /// result that [`Classify::classify`] has classified as a failure, and with its reason.
+    /// result that [`Classify::classify`] has classified as a failure, and with its text. A failure
+    /// with another text states its reason, which the whole fleet gets.
     fn failure(&self, _result: Result<&R, &E>, reason: String) -> Failure {
         Failure::new(reason)
     }
@@ -63,10 +65,12 @@ pub(crate) fn ending_by<R, E>(classifier: &impl Classify<R, E>, result: &Result<
         }
         classified => classified,
     };
-    classified.into_ending(|reason| classifier.failure(result.as_ref(), reason).of(result))
+    classified.into_ending(result.is_err(), |reason| {
+        classifier.failure(result.as_ref(), reason).of(result)
+    })
 }
 
-/// The default: a response is a success, an error is a failure with its text as reason.
+/// The default: a response is a success, and an error is a failure.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ErrorIsFailure;
 
@@ -143,8 +147,8 @@ impl HttpStatus {
         HttpStatusBy(status)
     }
 
-    /// Classifies a result by the HTTP status of its response, for [`Circuit::call_with`]. The
-    /// reason of a failure also has the error's causes.
+    /// Classifies a result by the HTTP status of its response, for [`Circuit::call_with`]. An error
+    /// counts as in [`Classified::from_error`].
     ///
     /// ```
     /// # async fn example(circuit: brama_client::Circuit, web: reqwest::Client)
@@ -235,8 +239,15 @@ impl GrpcStatus {
             | Code::DataLoss
             | Code::ResourceExhausted
             | Code::Unimplemented => {
-                let text = format!("{:?}: {}", status.code(), status.message());
-                Classified::Failure(url_secrets::removed(&text))
+                let text = url_secrets::removed(&format!("{:?}: {}", status.code(), status.message()));
+                let causes = status.source().map(reason::of_error);
+                let origin = Origin {
+                    error_type: Some(std::any::type_name::<tonic::Status>()),
+                    cause: None,
+                    system_code: causes.and_then(|causes| type_reason::system_code(&causes, false)),
+                };
+                origin.remember(&text);
+                Classified::Failure(text)
             }
             _ => Classified::Success,
         }

@@ -68,8 +68,8 @@ impl<'a> Permit<'a> {
         running::end(this.cached, this.key, ending);
     }
 
-    /// The dependency does not work. The text becomes [the reason](Failure::reason), and can be
-    /// empty.
+    /// The dependency does not work. The text becomes [the reason](Failure::reason), which the
+    /// whole fleet gets, and can be empty. For an error, use [`Permit::complete`].
     ///
     /// The failure has the same class as [`Failure::new`] gives it.
     pub fn failure(self, reason: impl AsRef<str>) {
@@ -87,9 +87,9 @@ impl<'a> Permit<'a> {
         self.end(Ending::Ignored);
     }
 
-    /// Reports what a classifier returned.
+    /// Reports what a classifier such as [`Classified::from_error`] returned.
     pub fn complete(self, classified: Classified) {
-        self.end(classified.into_ending(Failure::new));
+        self.end(classified.into_ending(true, Failure::new));
     }
 
     /// Whether the call is a probe of a half-open circuit.
@@ -167,7 +167,7 @@ impl OwnedPermit {
 
     /// As [`Permit::complete`].
     pub fn complete(mut self, classified: Classified) {
-        self.end(classified.into_ending(Failure::new));
+        self.end(classified.into_ending(true, Failure::new));
     }
 
     /// Stops the call's clock, for example at the head of a response whose body is a stream.

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use crate::client::circuit::Circuit;
 use crate::outcome::classified::Classified;
+use crate::outcome::ending::Ending;
+use crate::outcome::failure::Failure;
 use crate::types::call_error::{CallError, NotMade};
 
 /// A call had no result within its limit.
@@ -83,7 +85,11 @@ impl Circuit {
                 Err(elapsed) => Err(WithinError::Elapsed(elapsed)),
             }
         };
-        let ending = |result: &Result<T, WithinError<E>>| Classified::of(result.as_ref()).ending_of(result);
+        let ending = |result: &Result<T, WithinError<E>>| match result {
+            Ok(_) => Ending::Success,
+            Err(WithinError::Elapsed(elapsed)) => Ending::Failure(Failure::new(elapsed.to_string())),
+            Err(WithinError::Inner(error)) => Classified::of_text(error).ending_of(&Err::<(), _>(error)),
+        };
         self.call_and_complete(Some(limit), work, ending).await
     }
 }

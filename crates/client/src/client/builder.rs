@@ -168,8 +168,8 @@ impl ClientBuilder {
         self
     }
 
-    /// What the fleet learns about failures. Default: `BRAMA_REASONS` (`text` or `type`), or
-    /// [`Reasons::Text`].
+    /// What the fleet learns about errors. Default: `BRAMA_REASONS` (`text` or `type`), or
+    /// [`Reasons::Type`]. It gets a reason that the program states with either value.
     pub fn reasons(mut self, reasons: Reasons) -> Self {
         self.reasons = Some(reasons);
         self
@@ -183,8 +183,8 @@ impl ClientBuilder {
     }
 
     /// Lets `describe` choose the reason and the class of each failed call. It gets the circuit and
-    /// the failure with its whole text, and runs in the caller. The reason that it returns still
-    /// loses its secrets. After a panic, the failure has no reason.
+    /// the failure with its whole text, and runs in the caller. If it returns another text, the
+    /// fleet gets that, without its secrets. After a panic, the failure has no reason.
     pub fn describe_failure(
         mut self,
         describe: impl Fn(&CircuitName, Failure) -> Failure + Send + Sync + 'static,

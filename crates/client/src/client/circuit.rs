@@ -17,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::base::wire::from_proto;
 use crate::client::{Client, standalone};
-use crate::outcome::class;
+use crate::outcome::{class, secrets};
 use crate::session::cache::CachedCircuit;
 use crate::session::cache::declared::Declaration;
 use crate::session::cache::registry::Handle;
@@ -172,17 +172,7 @@ impl Circuit {
     pub async fn report(&self, mut item: Item) -> Result<ItemReply, Error> {
         item.check()?;
         self.client.pool().check_cluster()?;
-        let class = item
-            .0
-            .details
-            .as_ref()
-            .and_then(|details| details.classes.first());
-        let clean = |text: &Arc<str>| {
-            let kind = class.map(|(name, _)| name.as_str());
-            let reason = self.client.state().reason(text, kind);
-            reason.and_then(|reason| reason.into_public()).unwrap_or_default()
-        };
-        item.0.reason = item.0.reason.as_ref().map(clean);
+        item.0.reason = item.0.reason.map(|text| secrets::removed(&text).into());
         match self.client.reports().report(item, self.client.timeout()).await? {
             ItemReply::NotFound => Err(not_registered(&self.name)),
             counted => Ok(counted),

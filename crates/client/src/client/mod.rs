@@ -155,7 +155,6 @@ impl Client {
     /// # Errors
     /// [`Error::InvalidArgument`], or the cluster did not respond.
     pub async fn list(&self, list: List) -> Result<Page, Error> {
-        let selector = list.selector;
         let request = v1::ListRequest {
             conditions: Vec::new(),
             scope: list.scope,
@@ -168,35 +167,13 @@ impl Client {
             page_size: list.page_size,
             page_token: list.page.unwrap_or_default(),
             consistency: list.consistency.to_proto(),
-            selector: Some(selection::to_proto(&selector)?),
+            selector: Some(selection::to_proto(&list.selector)?),
         };
-        self.check_selector(&selector).await?;
         let response = self.call(request).await?;
-        let mut circuits = from_proto::circuits(response.circuits)?;
-        // A node of an older version does not know selectors.
-        circuits.retain(|circuit| selection::matches(&selector, circuit));
         Ok(Page {
-            circuits,
+            circuits: from_proto::circuits(response.circuits)?,
             next: Some(response.next_page_token).filter(|token| !token.is_empty()),
         })
-    }
-
-    /// Refuses a selector that an older node would ignore in part. It would select too much.
-    pub(crate) async fn check_selector(&self, selector: &Selector) -> Result<(), Error> {
-        if !selector.has_condition_or_idle_time() {
-            return Ok(());
-        }
-        let level = self
-            .call(v1::ClusterStatusRequest::default())
-            .await?
-            .feature_level;
-        let needed = selector.needs().number();
-        if level >= needed {
-            return Ok(());
-        }
-        let problem =
-            format!("needs feature level {needed}, and the cluster has {level}: run `brama cluster upgrade`");
-        Err(brama_core::Refusal::invalid("selector", problem).into())
     }
 
     /// The cluster's default policy and global options.
@@ -371,7 +348,7 @@ impl Client {
                 && self.parts.state.cluster_time() >= time
                 && circuits
                     .iter()
-                    .all(|circuit| circuit.read(|gate| gate.is_known(self.pool().has_fleet_protocol()))))
+                    .all(|circuit| circuit.read(|gate| gate.is_known())))
     }
 
     /// Who sends the requests: the fields `actor` and `origin`.

@@ -98,7 +98,6 @@ impl Client {
     /// send the same [`Bulk`] again to wait for its result.
     pub async fn bulk(&self, command: &Bulk) -> Result<BulkResult, Error> {
         let request = self.bulk_request(command)?;
-        self.check_selector(&command.selector).await?;
         let response = self.call(request).await?;
         Ok(BulkResult {
             matched: response.matched,
@@ -119,7 +118,6 @@ impl Client {
             page_token: page.unwrap_or_default().to_owned(),
             consistency: None,
         };
-        self.check_selector(&command.selector).await?;
         let response = self.call(request).await?;
         Ok(Preview {
             circuits: from_proto::circuits(response.circuits)?,

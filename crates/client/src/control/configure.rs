@@ -2,22 +2,15 @@
 
 use brama_core::CircuitName;
 use brama_core::policy::{AddedOption, EffectivePolicy, GlobalOptions, Policy};
-use brama_proto::rpc::Rpc as _;
 use brama_proto::v1;
-use brama_proto::v1::circuits_client::CircuitsClient;
-use brama_proto::v1::control_client::ControlClient;
-use tokio::time::Instant;
-use tonic::Request;
 
 use crate::base::wire::from_proto;
 use crate::client::Client;
 use crate::client::circuit::Circuit;
 use crate::session::policy_notes;
-use crate::transport::retry;
-use crate::transport::tls::Channel;
 use crate::types::error::Error;
 use crate::types::origins;
-use crate::types::requests::{Config, Configure, Consistency};
+use crate::types::requests::{Config, Configure};
 
 impl Circuit {
     /// Makes the circuit inherit these options again. For others use [`Circuit::configure`].
@@ -157,20 +150,7 @@ impl Client {
             if_revision: Some(revision),
             ..request
         };
-        let deadline = Instant::now() + self.timeout();
-        let send = |channel: Channel, request: Request<_>| async move {
-            // A node of an older version ignores the revision. It does not have this request
-            // either, so the client continues with the next node.
-            let profiles = v1::ListProfilesRequest {
-                consistency: Consistency::Local.to_proto(),
-            };
-            ControlClient::new(channel.clone())
-                .list_profiles(profiles)
-                .await?;
-            CircuitsClient::new(channel).configure(request).await
-        };
-        let idempotency = request.idempotency();
-        let response = retry::call(self.pool(), idempotency, deadline, request, send).await?;
+        let response = self.call(request).await?;
         policy_notes::warn_of_hidden(&response.hidden);
         Ok((from_proto::effective(response.policy)?, response.changed))
     }

@@ -160,16 +160,11 @@ impl Subscription {
             && self.selector.is_none()
     }
 
-    /// Whether the filters of this process select an event. Nodes of older versions ignore the
-    /// selector.
+    /// Whether the filter of this process selects an event.
     fn selects(&self, event: &Event) -> bool {
-        self.selector
+        self.predicate
             .as_ref()
-            .is_none_or(|selector| selector.selects(event))
-            && self
-                .predicate
-                .as_ref()
-                .is_none_or(|Predicate(selects)| selects(event))
+            .is_none_or(|Predicate(selects)| selects(event))
     }
 
     /// The names and the selector, for a request of a watch.

@@ -183,8 +183,7 @@ impl WatchReader {
                 "the snapshot has {got} circuits instead of {expected}"
             )));
         }
-        let mut circuits = from_proto::circuits(circuits)?;
-        circuits.retain(|circuit| selector.is_none_or(|selector| selection::matches(selector, circuit)));
+        let circuits = from_proto::circuits(circuits)?;
         let subscription = self.selection.clone().from(From::After(Cursor::from(cursor)));
         self.events = Some(Events::open(self.pool.clone(), self.timeout, subscription).await?);
         Ok(WatchItem::Snapshot {

@@ -6,6 +6,7 @@ use std::fmt::Display;
 use crate::outcome::classifier;
 use crate::outcome::ending::Ending;
 use crate::outcome::failure::Failure;
+use crate::outcome::origin::{Fingerprint, Origin};
 use crate::outcome::{facts, reason, url_secrets};
 
 /// What the result of a call means for its circuit.
@@ -13,8 +14,11 @@ use crate::outcome::{facts, reason, url_secrets};
 pub enum Classified {
     /// The dependency works.
     Success,
-    /// The dependency does not work. The text becomes [the reason](Failure::reason) that the
-    /// circuit shows. The failure has the same class as [`Failure::new`] gives it.
+    /// The dependency does not work. The failure has the class that [`Failure::new`] gives the text.
+    ///
+    /// For an `Ok` result, the text is [the reason](Failure::reason). For an `Err` and for
+    /// [`Permit::complete`](crate::Permit::complete), it counts as the text of an error, which
+    /// [stays in this process](crate::Reasons::Type).
     Failure(String),
     /// The result says nothing about the dependency, for example because the caller cancelled the
     /// call.
@@ -22,16 +26,21 @@ pub enum Classified {
 }
 
 impl Classified {
-    /// A failure. Its reason is the text of the error and its causes, without the credentials,
-    /// queries and fragments of URLs. Its status and its error code also come from its `Debug`.
+    /// A failure with the text of the error and its causes, without the credentials, queries and
+    /// fragments of URLs. Its status and its error code also come from its `Debug`.
     ///
     /// These errors are [`Classified::Ignore`]: the rejection by another circuit, a request that
     /// reqwest or hyper cannot build or read from the caller, a task that was aborted, and a
     /// semaphore of tokio without a free permit.
     pub fn from_error(error: &(impl Error + ?Sized)) -> Self {
-        let text = classifier::text_if_blamed(|| reason::of_error(error));
-        let reason = text.map(|text| url_secrets::removed(&text));
-        (reason.inspect(|reason| facts::remember(error, reason))).map_or(Self::Ignore, Self::Failure)
+        let Some(text) = classifier::text_if_blamed(|| reason::of_error(error)) else {
+            return Self::Ignore;
+        };
+        let origin = Origin::of(error, &text);
+        let text = url_secrets::removed(&text);
+        origin.remember(&text);
+        facts::remember(error, &text);
+        Self::Failure(text)
     }
 
     /// `Ok` is a success, `Err` is a failure as in [`Classified::from_error`]. For
@@ -43,8 +52,8 @@ impl Classified {
         }
     }
 
-    /// The default: `Ok` is a success, `Err` is a failure with the error's text as reason. The type
-    /// of the error need not give access to its causes.
+    /// The default: `Ok` is a success, `Err` is a failure with the error's text. The type of the
+    /// error need not give access to its causes.
     pub(crate) fn of<T, E: Display>(result: Result<T, E>) -> Self {
         match result {
             Ok(_) => Self::Success,
@@ -57,12 +66,23 @@ impl Classified {
         classifier::text_if_blamed(|| reason::of_text(error)).map_or(Self::Ignore, Self::Failure)
     }
 
-    /// `failure` describes a failure with the given reason.
+    /// `failure` describes a failure with the given text, and states a reason if it changes that
+    /// text. `may_be_of_error`: whether the program can have copied the text from an error.
     #[inline]
-    pub(crate) fn into_ending(self, failure: impl FnOnce(String) -> Failure) -> Ending {
+    pub(crate) fn into_ending(
+        self,
+        may_be_of_error: bool,
+        failure: impl FnOnce(String) -> Failure,
+    ) -> Ending {
         match self {
             Self::Success => Ending::Success,
-            Self::Failure(reason) => Ending::Failure(failure(reason)),
+            Self::Failure(text) => {
+                let given = Fingerprint::of(&text);
+                let origin = Origin::take(given).or_else(|| may_be_of_error.then(Origin::default));
+                let mut failure = failure(text);
+                failure.origin = origin.filter(|_| Fingerprint::of(&failure.reason) == given);
+                Ending::Failure(failure)
+            }
             Self::Ignore if classifier::take_half_open_rejection() => Ending::Rejected,
             Self::Ignore => Ending::Ignored,
         }
@@ -71,6 +91,6 @@ impl Classified {
     /// The end of a call with this result.
     #[inline]
     pub(crate) fn ending_of<T, E>(self, result: &Result<T, E>) -> Ending {
-        self.into_ending(|reason| Failure::new(reason).of(result))
+        self.into_ending(result.is_err(), |text| Failure::new(text).of(result))
     }
 }

@@ -3,6 +3,9 @@
 //! The errors of Rust have no common fields, so this reads their texts. `Display` has the facts of
 //! most libraries. `Debug` also has their fields, but only an error that implements `Error` is
 //! known to have it.
+//!
+//! Any word of a text can be private. So a word is a code only if it is the whole value of a field,
+//! or if the table of meanings has it.
 
 pub(crate) mod databases;
 
@@ -39,6 +42,8 @@ const STATUS_KEYS: [&str; 6] = [
     "code",
 ];
 const CODE_KEYS: [&str; 6] = ["code", "error_code", "reason", "type", "type_", "error_type"];
+/// These codes have no meaning of their own, but keep other codes from excusing a failure.
+const SERVER_CODES: [&str; 2] = ["UNAVAILABLE", "INTERNAL"];
 /// What `Debug` writes between the name of a field and its value.
 const WRAPPERS: [&str; 6] = ["Some", "String", "HeaderValue", "_private", "H0", "H1"];
 /// How `Debug` names the causes in the standard library, tokio, hyper and the SDK of AWS.
@@ -65,15 +70,21 @@ thread_local! {
 
 /// Reads the fields of an error, for the failure that gets this reason.
 pub(crate) fn remember<E: Debug + ?Sized>(error: &E, reason: &str) {
-    let (mut text, mut facts) = (BoundedText::default(), Facts::default());
-    catch("Debug", || write!(text, "{error:?}").ok());
-    let fields = text.0.replace("r#", "");
-    read_fields(&fields, &mut facts);
+    let mut facts = Facts::default();
+    let fields = catch("Debug", || debug_text(error, MAX_TEXT))
+        .unwrap_or_default()
+        .replace("r#", "");
+    // An error can show its message as its `Debug`.
+    let rest = reason.strip_prefix(&fields);
+    let is_message = rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(": "));
+    read_fields(&fields, !is_message, &mut facts);
     databases::sqlstate_in_fields(&fields)
         .unwrap_or_default()
         .clone_into(&mut facts.sqlstate);
     facts.fatal = databases::is_fatal_in_fields(&fields);
-    facts.types.extend(variant(type_name::<E>(), &fields));
+    facts
+        .types
+        .extend(variant(type_name::<E>(), &fields).filter(|_| !is_message));
     let found = (facts != Facts::default()).then(|| (reason.to_owned(), facts));
     let _ = OF_LAST_ERROR.try_with(|last| last.set(found));
 }
@@ -176,7 +187,7 @@ fn joined(mut facts: Facts, of_text: Facts) -> Facts {
 
 fn of_text(reason: &str) -> Facts {
     let (reason, mut facts) = (cut(reason, MAX_TEXT), Facts::default());
-    read_fields(reason, &mut facts);
+    read_fields(reason, false, &mut facts);
     for cause in causes(reason) {
         facts.timeout |= cause == "timeout" || cause.ends_with("timed out");
         facts.network |= NETWORK_TEXTS.iter().any(|start| cause.starts_with(start));
@@ -185,6 +196,7 @@ fn of_text(reason: &str) -> Facts {
             .bytes()
             .skip(1)
             .any(|byte| byte == b'_' || byte.is_ascii_uppercase())
+            && is_known_code(cause)
         {
             add_code(cause, &mut facts);
         }
@@ -194,14 +206,14 @@ fn of_text(reason: &str) -> Facts {
 
 /// Reads pairs such as `status: 404` and `code: Some("rate_limit")`, and statuses with their
 /// phrases. The last status is that of the innermost error.
-fn read_fields(text: &str, facts: &mut Facts) {
-    let (mut key, mut rest) = ("", text);
+fn read_fields(text: &str, is_debug: bool, facts: &mut Facts) {
+    let (mut key, mut before_key, mut rest) = ("", "", text);
     // This counts the codes that belong to the errors around the current one.
     let mut outer_codes = 0;
     while let Some(start) = rest.bytes().position(is_in_word) {
         let length = rest[start..].bytes().take_while(|byte| is_in_word(*byte)).count();
         let (word, after) = rest[start..].split_at(length);
-        let before = &rest[..start];
+        let (before, before_word) = (&rest[..start], &text[..text.len() - rest.len() + start]);
         rest = after;
         // The words of a URL are neither names nor values.
         if before.ends_with(['/', '?', '&']) {
@@ -227,11 +239,56 @@ fn read_fields(text: &str, facts: &mut Facts) {
             Err(_) if word == "source" || word == "cause" => outer_codes = facts.codes.len(),
             Err(_) if TIMEOUTS.contains(&word) => facts.timeout = true,
             Err(_) if NETWORK_ERRORS.contains(&word) => facts.network = true,
-            Err(_) if follows(&CODE_KEYS) && word != "None" && !is_message => add_code(word, facts),
+            Err(_) if follows(&CODE_KEYS) && word != "None" && !is_message => {
+                if (is_debug && is_whole_field(before_key, before_word, after)) || is_known_code(word) {
+                    add_code(word, facts);
+                }
+            }
             Err(_) => {}
         }
-        key = word;
+        (key, before_key) = (word, before_word);
     }
+}
+
+/// Whether a word in a text of `Debug` is the whole value of a field, and no part of a message.
+fn is_whole_field(before_key: &str, before_word: &str, after_word: &str) -> bool {
+    let is_field = (before_key.ends_with("{ ") || before_key.ends_with(", "))
+        && before_key.contains('{')
+        && !ends_in_string(before_key);
+    is_field
+        && match before_word.strip_suffix('"') {
+            Some(before) if !ends_in_string(before) => after_word.starts_with('"'),
+            _ => !ends_in_string(before_word),
+        }
+}
+
+/// Whether the table of meanings has this code.
+pub(crate) fn is_known_code(word: &str) -> bool {
+    let facts = || Facts {
+        codes: vec![word.to_owned()],
+        ..Facts::default()
+    };
+    has_form_of_code(word)
+        && (SERVER_CODES.iter().any(|code| code.eq_ignore_ascii_case(word)) || facts().judge().code.is_some())
+}
+
+fn has_form_of_code(word: &str) -> bool {
+    word.len() <= MAX_CLASS_BYTES
+        && word.starts_with(|first: char| first.is_ascii_alphabetic())
+        && word.bytes().all(|byte| is_in_word(byte) || byte == b'.')
+}
+
+/// Whether a text of `Debug` ends inside a string, such as the body of a response.
+fn ends_in_string(text: &str) -> bool {
+    let (mut bytes, mut is_inside) = (text.bytes(), false);
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_inside = !is_inside,
+            _ => {}
+        }
+    }
+    is_inside
 }
 
 fn is_in_word(byte: u8) -> bool {
@@ -247,22 +304,34 @@ fn has_phrase(status: &str, after: &str) -> bool {
 }
 
 fn add_code(word: &str, facts: &mut Facts) {
-    let is_code = word.len() <= MAX_CLASS_BYTES
-        && word.starts_with(|first: char| first.is_ascii_alphabetic())
-        && word.bytes().all(is_in_word);
-    if is_code && facts.codes.len() < MAX_CODES && !facts.codes.iter().any(|known| known == word) {
+    if has_form_of_code(word)
+        && facts.codes.len() < MAX_CODES
+        && !facts.codes.iter().any(|known| known == word)
+    {
         facts.codes.push(word.to_owned());
     }
 }
 
-/// Ends the formatting at [`MAX_TEXT`] bytes, because an error can have a whole response.
-#[derive(Default)]
-struct BoundedText(String);
+/// The start of an error's `Debug`. The formatting ends there, because an error can have a whole
+/// response.
+pub(super) fn debug_text<E: Debug + ?Sized>(error: &E, max_bytes: usize) -> String {
+    let mut bounded = BoundedText {
+        text: String::new(),
+        max_bytes,
+    };
+    let _ = write!(bounded, "{error:?}");
+    bounded.text
+}
+
+struct BoundedText {
+    text: String,
+    max_bytes: usize,
+}
 
 impl Write for BoundedText {
     fn write_str(&mut self, part: &str) -> fmt::Result {
-        let fitting = cut(part, MAX_TEXT - self.0.len());
-        self.0.push_str(fitting);
+        let fitting = cut(part, self.max_bytes - self.text.len());
+        self.text.push_str(fitting);
         if fitting.len() == part.len() {
             Ok(())
         } else {

@@ -6,16 +6,18 @@ use brama_core::Name;
 use brama_proto::convert::class_name;
 
 use crate::outcome::class;
+use crate::outcome::origin::Origin;
 
-/// What the fleet learns about a failure; see
+/// What the fleet learns about an error; see
 /// [`ClientBuilder::reasons`](crate::ClientBuilder::reasons).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reasons {
-    /// The first line of its text, without the secrets that patterns can find.
-    #[default]
+    /// The first line of an error's text, without the secrets that patterns can find.
     Text,
-    /// Only the type of its error. Without an error, only its class.
+    /// The type of an error, with its status, SQLSTATE, code or errno. Its text stays in this
+    /// process.
+    #[default]
     Type,
 }
 
@@ -43,6 +45,8 @@ pub struct Failure {
     pub retry_after: Option<Duration>,
     /// The type of the call's error, if it had one.
     pub(crate) error_type: Option<&'static str>,
+    /// Set if `reason` is the text of an error. `None`: the program has stated the reason.
+    pub(crate) origin: Option<Origin>,
     /// The time to retry as a fact, which `honor_retry_after` does not read.
     pub(crate) advised: Option<Duration>,
     /// The provider's error codes, the most specific first.
@@ -52,8 +56,11 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// A failure with this reason. It has the class that well-known texts have: `timeout`, the
-    /// number of an HTTP status such as `503`, or a code of gRPC such as `UNAVAILABLE`.
+    /// A failure with this reason, which the whole fleet gets. For an error, use
+    /// [`Classified::from_error`](crate::Classified::from_error).
+    ///
+    /// It has the class that well-known texts have: `timeout`, the number of an HTTP status such as
+    /// `503`, or a code of gRPC such as `UNAVAILABLE`.
     pub fn new(reason: impl Into<String>) -> Self {
         let reason = reason.into();
         Self {

@@ -6,7 +6,7 @@ use std::fmt::{Display, Write as _};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Causes of one error. A chain of causes may have no end.
-const MAX_CAUSES: usize = 16;
+pub(super) const MAX_CAUSES: usize = 16;
 
 /// The text of an error. Errors such as `anyhow::Error` add their causes to it.
 pub(crate) fn of_text<E: Display + ?Sized>(error: &E) -> String {

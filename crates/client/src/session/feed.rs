@@ -1,5 +1,5 @@
-//! Keeps the cached circuits up to date. It uses [`watcher`] if the cluster sends views, and
-//! [`legacy`] for an older cluster. This file has what the two share.
+//! The task that keeps the cached circuits up to date, and its plan for the next watch. [`watcher`]
+//! reads the streams.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,9 +8,7 @@ use brama_core::ClusterTime;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::watcher;
-
-use super::{legacy, node_search};
+use super::{node_search, watcher};
 use crate::session::cache::client_state::ClientState;
 use crate::session::cache::registry::Registry;
 use crate::session::cache::view_needs::SeekingWatch;
@@ -114,19 +112,12 @@ impl CacheSync {
     async fn watch(&self) {
         let mut plan = WatchPlan {
             node: self.pool.preferred(),
-            open_at: None,
+            open_at: (self.registry.additions() > 0).then(Instant::now),
             pauses: Box::new(pauses()),
             failed: 0,
             last_contact: Instant::now(),
         };
-        loop {
-            plan.open_at = (self.registry.additions() > 0).then(Instant::now);
-            if self.pool.has_fleet_protocol() {
-                watcher::run(self, &mut plan).await;
-            } else {
-                Box::pin(legacy::run(self, &mut plan)).await;
-            }
-        }
+        watcher::run(self, &mut plan).await;
     }
 
     /// Tells the [`node_search`] how the watch stands.

@@ -10,6 +10,7 @@ use tokio::sync::broadcast::error::RecvError;
 
 use crate::outcome::ending::CallOutcome;
 use crate::outcome::failure::Failure;
+use crate::outcome::origin::Fingerprint;
 use crate::outcome::reason::catch;
 
 type OnCall = dyn Fn(&CircuitName, CallOutcome, Duration) + Send + Sync;
@@ -40,18 +41,25 @@ impl Hooks {
         }
     }
 
-    /// After a panic the failure has no reason, because the hook may have been meant to hide it.
+    /// The hook states a reason if it changes the text. After a panic the failure has no reason,
+    /// because the hook may have been meant to hide it.
     pub(crate) fn describe(&self, circuit: &CircuitName, failure: Failure) -> Failure {
         let Some(hook) = &self.describe_failure else {
             return failure;
         };
+        let (given, origin) = (Fingerprint::of(&failure.reason), failure.origin.clone());
         let without_reason = Failure {
             reason: String::new(),
             class: failure.class.clone(),
             codes: failure.codes.clone(),
+            origin: None,
             ..failure
         };
-        catch("describe_failure", || hook(circuit, failure)).unwrap_or(without_reason)
+        let Some(mut described) = catch("describe_failure", || hook(circuit, failure)) else {
+            return without_reason;
+        };
+        described.origin = origin.filter(|_| Fingerprint::of(&described.reason) == given);
+        described
     }
 
     /// Passes `changes` to `on_connectivity`, in order. Never ends.

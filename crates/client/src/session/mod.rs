@@ -7,7 +7,6 @@ mod denied_scopes;
 pub(crate) mod feed;
 pub(crate) mod hooks;
 pub(crate) mod item;
-mod legacy;
 mod node_search;
 mod open_views;
 mod policy_differences;

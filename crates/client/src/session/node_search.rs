@@ -315,9 +315,6 @@ async fn ask(sync: &CacheSync, node: usize, circuits: Vec<v1::WantedCircuit>) ->
         .channel(node)
         .await
         .map_err(|error| Status::unavailable(&*error))?;
-    if !pool.has_fleet_protocol() {
-        return Err(Status::unimplemented("the node sends no views"));
-    }
     let (mut client, mut responses) = (fleet::client(channel), Vec::new());
     for circuits in circuits.chunks(MAX_REPORT_ITEMS) {
         let request = v1::SyncRequest {

@@ -62,7 +62,9 @@ pub(super) async fn open_views(request: ViewRequest) -> Option<Opened> {
         .unwrap_or_else(|_| Err(Status::deadline_exceeded("no views in time")))
         .unwrap_or_else(|status| {
             tracing::debug!(node = %pool.address(node), error = status.message(), "could not watch circuits");
-            if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
+            if status.code() == Code::Unimplemented {
+                pool.on_low_level(&status);
+            } else if matches!(status.code(), Code::Unauthenticated | Code::PermissionDenied)
                 && pool.set_last_error(status.message())
             {
                 tracing::warn!(
@@ -70,13 +72,13 @@ pub(super) async fn open_views(request: ViewRequest) -> Option<Opened> {
                     "the cluster does not let this client watch circuits"
                 );
             }
-            // The next connection reads the token again, and finds out which protocol the node has.
+            // The next connection reads the token again.
             pool.drop_connection(node);
             None
         })
 }
 
-/// `None`: the node has no quorum, or not this protocol.
+/// `None`: the node has no quorum.
 async fn open(
     ViewRequest {
         pool,
@@ -94,9 +96,6 @@ async fn open(
         .channel(node)
         .await
         .map_err(|error| Status::unavailable(&*error))?;
-    if !pool.has_fleet_protocol() {
-        return Ok(None);
-    }
     // Without a stream, each answer has all views, because only they say how to report. A circuit
     // can have left the cache since its last view, and have returned without it.
     let watched = circuits

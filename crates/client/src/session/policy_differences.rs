@@ -11,7 +11,10 @@ pub(crate) fn between(in_code: &Policy, in_cluster: &EffectivePolicy) -> Vec<Str
     let in_cluster = in_cluster.all_values();
     let differences = OPTIONS.iter().filter_map(|option| {
         let found = option.value(&in_cluster);
-        let wanted = option.value(in_code).filter(|wanted| Some(*wanted) != found)?;
+        let wanted = option.value(in_code).filter(|wanted| match (wanted, found) {
+            (Value::Classes(rules), Some(Value::Classes(all))) => !rules.holds_in(all),
+            _ => Some(*wanted) != found,
+        })?;
         let found = found.map_or_else(|| "none".to_owned(), |found| text(option.kind, found));
         Some(format!(
             "{} is {found}, not {}",

@@ -1,17 +1,14 @@
 //! Logs once why a circuit does not have the policy that the program declares.
 //!
-//! The node decides that, and sends a note. Nodes before 0.8.0 send none, so the client then
+//! The node decides that, and sends a note. A node that lags sends none, so the client then
 //! compares the policies itself.
 
 use brama_core::policy::{EffectivePolicy, Policy};
 use brama_proto::convert::escaped;
 use brama_proto::v1;
-use brama_proto::v1::circuits_client::CircuitsClient;
 
 use crate::session::cache::CachedCircuit;
 use crate::session::policy_differences;
-use crate::transport::tls::Channel;
-use crate::types::requests::Consistency;
 
 /// Whether the log needs a note of this kind.
 fn is_new(circuit: &CachedCircuit, kind: &str) -> bool {
@@ -38,23 +35,6 @@ pub(crate) fn compare(circuit: &CachedCircuit, in_code: &Policy, in_cluster: &Ef
             differences = differences.join(", "),
             "the circuit keeps another policy than the code sets; to change it, register with \
              `IfExists::Update`"
-        );
-    }
-}
-
-/// An old node ignores that a policy follows the deployment, and its answer does not show that.
-/// But it does not know the origins of values either.
-pub(crate) async fn warn_of_old_node(node: Channel, circuit: &CachedCircuit) {
-    let request = v1::GetConfigRequest {
-        name: None,
-        consistency: Consistency::Local.to_proto(),
-    };
-    let config = CircuitsClient::new(node).get_config(request).await;
-    if config.is_ok_and(|config| config.get_ref().origins.is_empty()) && is_new(circuit, "feature_level") {
-        tracing::warn!(
-            circuit = escaped(circuit.name()),
-            "follow_deployment has no effect, because the node is older than Brama 0.8.0: a circuit \
-             that exists keeps its policy. Upgrade the cluster to feature level 8"
         );
     }
 }

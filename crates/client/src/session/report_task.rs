@@ -19,10 +19,10 @@ use brama_proto::convert::escaped;
 use brama_proto::v1;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::batch::{Batch, Origin, ReplySender};
-use super::denied_scopes::{self, DeniedScopes};
+use super::denied_scopes::DeniedScopes;
 use crate::admission::{Due, Gate, ReportKind, ReportSchedule, needs_views};
 use crate::base::clock;
 use crate::base::random;
@@ -378,22 +378,6 @@ impl ReportTask {
 
     /// Sends the items of a batch. Returns those of circuits that the cluster does not have.
     async fn send_items(&mut self, batch: Batch, queue: &mpsc::Receiver<Message>) -> Batch {
-        let mut not_found = Batch::default();
-        let mut parts = VecDeque::from(self.denied.set_apart(batch));
-        while let Some(part) = parts.pop_front() {
-            not_found.append(self.send_part(part, &mut parts, queue).await);
-        }
-        not_found
-    }
-
-    /// [`Self::send_items`] with one request. If the token lacks one of several scopes, the items
-    /// are added to `later`, by scope.
-    async fn send_part(
-        &mut self,
-        batch: Batch,
-        later: &mut VecDeque<Batch>,
-        queue: &mpsc::Receiver<Message>,
-    ) -> Batch {
         let Some(first) = batch.items.first().map(|item| item.0.name.clone()) else {
             return Batch::default();
         };
@@ -446,16 +430,17 @@ impl ReportTask {
                 Err(error)
             }
             Err(ReportError::Refused(error @ Error::Denied { .. })) if self.reporter.lacked_rights() => {
-                if denied_scopes::has_several_scopes(&batch) {
-                    later.extend(denied_scopes::by_scope(batch));
-                    return not_found;
-                }
                 if self.denied.insert(&first) {
                     let circuit = escaped(&first);
                     tracing::warn!(%error, circuit, "the cluster refuses the outcomes of this scope");
                 }
                 add(&counters.refused, outcomes);
                 Err(error)
+            }
+            Err(ReportError::Refused(Error::Other { status })) if status.code() == Code::Unimplemented => {
+                self.reporter.pool().on_low_level(&status);
+                add(&counters.refused, outcomes);
+                Err(Error::Other { status })
             }
             Err(ReportError::Refused(error) | ReportError::Pending(error)) => {
                 tracing::warn!(%error, outcomes, "the cluster refused outcomes");
@@ -470,13 +455,15 @@ impl ReportTask {
             }
         };
         let error = result.as_ref().err().map(ToString::to_string).unwrap_or_default();
-        let denial = match &result {
-            Err(Error::Denied { message }) if is_refused => Some(message.clone()),
+        let refusal = match &result {
+            Err(Error::Denied { message }) if is_refused => Some(Status::permission_denied(message)),
+            Err(Error::Other { status }) if is_refused => Some(Status::clone(status)),
             _ => None,
         };
-        let failure = || match denial.clone() {
-            Some(message) => Error::Denied { message },
-            None => unknown(&error),
+        let failure = || {
+            refusal
+                .clone()
+                .map_or_else(|| unknown(&error), Error::from_status)
         };
         let is_acknowledged = result.is_ok();
         let mut replies = result.unwrap_or_default().into_iter();

@@ -263,14 +263,14 @@ impl Reporter {
                 with_status: true,
                 ..Default::default()
             };
-            let (pool, lacked_rights) = (&*self.pool, &self.lacked_rights);
+            let lacked_rights = &self.lacked_rights;
             let response = retry::call(
                 &self.pool,
                 request.idempotency(),
                 deadline,
                 request,
                 |channel, request| async move {
-                    let response = fleet::report(pool, channel, request).await;
+                    let response = fleet::report(channel, request).await;
                     let code = response.as_ref().err().map(tonic::Status::code);
                     lacked_rights.store(code == Some(tonic::Code::PermissionDenied), Relaxed);
                     response

@@ -24,9 +24,6 @@ use crate::base::random;
 use crate::base::wire::from_proto;
 use crate::types::error::Error;
 
-/// Programs filter their logs by this released name.
-const LOG_TARGET: &str = "brama_client::session::view_sync";
-
 /// After this process was stopped, its connection needs a moment to read what has arrived.
 const SILENCE_GRACE: Duration = Duration::from_millis(100);
 /// A client of a large fleet tries to return to its first node within this time.
@@ -65,7 +62,7 @@ struct ViewSync<'a> {
     denied: DeniedScopes,
 }
 
-/// Runs for as long as the cluster has this protocol.
+/// Never ends.
 pub(super) async fn run(sync: &CacheSync, plan: &mut WatchPlan) {
     let mut views = ViewSync {
         sync,
@@ -82,12 +79,9 @@ pub(super) async fn run(sync: &CacheSync, plan: &mut WatchPlan) {
         return_at: None,
         denied: DeniedScopes::default(),
     };
-    while sync.pool.has_fleet_protocol() {
+    loop {
         views.step().await;
     }
-    sync.state.pace.set_report_ms(0);
-    sync.pool.set_extra_time_ms(0);
-    sync.registry.change_all(|gate, _| gate.end_watching());
 }
 
 impl ViewSync<'_> {
@@ -282,7 +276,7 @@ impl ViewSync<'_> {
         }
         for view in message.views {
             if let Err(error) = self.on_view(view, time) {
-                tracing::warn!(target: LOG_TARGET, %error, "received an invalid view; watching again");
+                tracing::warn!(%error, "received an invalid view; watching again");
                 self.plan.open_within(Duration::from_secs(1));
             }
         }
@@ -336,7 +330,6 @@ impl ViewSync<'_> {
         } else {
             if self.denied.insert(&name) {
                 tracing::warn!(
-                    target: LOG_TARGET,
                     circuit = escaped(&name),
                     "the token does not include this scope, so its circuits cannot be watched"
                 );
@@ -364,7 +357,7 @@ impl ViewSync<'_> {
         }
         self.leave(delay);
         if let Some(streams) = self.streams.take() {
-            tracing::debug!(target: LOG_TARGET, node = %self.sync.pool.address(streams.node), error, "a watch broke");
+            tracing::debug!(node = %self.sync.pool.address(streams.node), error, "a watch broke");
             self.sync.pool.drop_connection(streams.node);
         }
         (self.silence, self.return_at) = (None, None);

@@ -121,18 +121,10 @@ impl FakeCluster {
     /// # Errors
     /// No port is free.
     pub async fn start() -> std::io::Result<Self> {
-        Self::start_with(true).await
-    }
-
-    /// `serves_views`: see [`Services::serves_views`].
-    async fn start_with(serves_views: bool) -> std::io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
         let state = Arc::new(ClusterState::new());
-        let services = Services {
-            state: state.clone(),
-            serves_views,
-        };
+        let services = Services { state: state.clone() };
         let stop = CancellationToken::new();
         let stopped = stop.clone();
         let server = || {
@@ -140,7 +132,7 @@ impl FakeCluster {
                 .add_service(CircuitsServer::new(services.clone()))
                 .add_service(ClusterServer::new(services.clone()))
                 .add_service(ControlServer::new(services.clone()))
-                .add_optional_service(serves_views.then(|| FleetServer::new(services.clone())))
+                .add_service(FleetServer::new(services.clone()))
                 .add_service(EventsServer::new(services.clone()))
         };
         let (of_sockets, of_memory) = (server(), server());

@@ -15,7 +15,7 @@ use brama_proto::reason::ErrorReason;
 use brama_proto::status::{self, refusal};
 use brama_proto::v1::circuits_server::Circuits;
 use brama_proto::v1::events_server::Events;
-use brama_proto::{FLEET_HEADER, convert, v1};
+use brama_proto::{convert, v1};
 use futures::{Stream, StreamExt};
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Request, Response, Status, Streaming};
@@ -29,8 +29,6 @@ use crate::transport::identify::NO_HOLDS_HEADER;
 #[derive(Clone, Debug)]
 pub(super) struct Services {
     pub(super) state: Arc<ClusterState>,
-    /// False: it is like a node before `brama.v1.Fleet`.
-    pub(super) serves_views: bool,
 }
 
 pub(super) type RpcResult<T> = Result<Response<T>, Status>;
@@ -250,13 +248,9 @@ impl Circuits for Services {
             (config, _) => config.unwrap_or_default(),
         };
         let mut response = Response::new(response);
-        if self.serves_views {
-            for header in [FLEET_HEADER, NO_HOLDS_HEADER] {
-                response
-                    .metadata_mut()
-                    .insert(header, MetadataValue::from_static("1"));
-            }
-        }
+        response
+            .metadata_mut()
+            .insert(NO_HOLDS_HEADER, MetadataValue::from_static("1"));
         Ok(response)
     }
 

@@ -1,22 +1,20 @@
-//! Clients behave alike with views, and with the adapter for older nodes.
+//! Clients follow the views of the fake cluster.
 
 use brama_core::policy::Policy;
 
 use super::*;
 use crate::{CallError, Decision};
 
-async fn both(policy: Policy) -> Vec<(FakeCluster, Circuit)> {
-    let mut both = Vec::new();
-    for serves_views in [true, false] {
-        let cluster = FakeCluster::start_with(serves_views).await.unwrap();
-        let settings = Client::builder().report_interval(Duration::from_secs(600));
-        let circuit = cluster.client_with(settings).unwrap().circuit("a");
-        circuit.register_with(policy.clone()).await.unwrap();
-        cluster.settle().await;
-        assert_eq!(circuit.client().pool().has_fleet_protocol(), serves_views);
-        both.push((cluster, circuit));
-    }
-    both
+async fn start(policy: Policy) -> (FakeCluster, Circuit) {
+    let cluster = FakeCluster::start().await.unwrap();
+    let settings = Client::builder().report_interval(Duration::from_secs(600));
+    let circuit = cluster
+        .client_with(settings.reasons(crate::Reasons::Text))
+        .unwrap()
+        .circuit("a");
+    circuit.register_with(policy).await.unwrap();
+    cluster.settle().await;
+    (cluster, circuit)
 }
 
 async fn within(what: &str, wait: impl Future<Output = ()>) {
@@ -37,94 +35,91 @@ fn rejection(circuit: &Circuit) -> crate::Rejection {
 
 #[tokio::test(start_paused = true)]
 async fn a_circuit_opens_recovers_obeys_a_mode_and_is_unregistered() {
-    for (cluster, circuit) in both(Policy::new().max_attempts(2)).await {
-        // Nothing is reported meanwhile, and no call waits.
-        for _ in 0..4 {
-            fail(&circuit).await;
-        }
-        cluster.settle().await;
-        let opened = rejection(&circuit);
-        assert_eq!(opened.reason.as_deref(), Some("boom"));
-        assert_eq!(
-            opened.opened_at,
-            cluster.status(circuit.name()).unwrap().opened_at
-        );
-        assert!(opened.retry_after.unwrap() > Duration::from_secs(50));
-
-        cluster.set_mode(&circuit, CircuitMode::ForcedOpen).await.unwrap();
-        let forced = rejection(&circuit);
-        assert_eq!(
-            (forced.reason.as_deref(), forced.retry_after),
-            (Some(SET_BY_TEST), None)
-        );
-        cluster.set_mode(&circuit, CircuitMode::Normal).await.unwrap();
-        assert_eq!(rejection(&circuit).reason.as_deref(), Some("boom"));
-
-        cluster.advance(Duration::from_secs(60)).await;
-        assert_eq!(circuit.known_state(), Some(StateName::HalfOpen));
-        circuit.try_acquire().await.unwrap().success();
-        cluster.settle().await;
-        assert_eq!(circuit.known_state(), Some(StateName::Closed));
-
-        let other = cluster.client().unwrap().circuit("a");
-        assert!(other.unregister(None).await.unwrap());
-        cluster.settle().await;
-        let result = circuit.try_acquire().await;
-        assert!(
-            matches!(result, Err(CallError::Cluster(Error::NotFound { .. }))),
-            "{result:?}"
-        );
+    let (cluster, circuit) = start(Policy::new().max_attempts(2)).await;
+    // Nothing is reported meanwhile, and no call waits.
+    for _ in 0..4 {
+        fail(&circuit).await;
     }
+    cluster.settle().await;
+    let opened = rejection(&circuit);
+    assert_eq!(opened.reason.as_deref(), Some("boom"));
+    assert_eq!(
+        opened.opened_at,
+        cluster.status(circuit.name()).unwrap().opened_at
+    );
+    assert!(opened.retry_after.unwrap() > Duration::from_secs(50));
+
+    cluster.set_mode(&circuit, CircuitMode::ForcedOpen).await.unwrap();
+    let forced = rejection(&circuit);
+    assert_eq!(
+        (forced.reason.as_deref(), forced.retry_after),
+        (Some(SET_BY_TEST), None)
+    );
+    cluster.set_mode(&circuit, CircuitMode::Normal).await.unwrap();
+    assert_eq!(rejection(&circuit).reason.as_deref(), Some("boom"));
+
+    cluster.advance(Duration::from_secs(60)).await;
+    assert_eq!(circuit.known_state(), Some(StateName::HalfOpen));
+    circuit.try_acquire().await.unwrap().success();
+    cluster.settle().await;
+    assert_eq!(circuit.known_state(), Some(StateName::Closed));
+
+    let other = cluster.client().unwrap().circuit("a");
+    assert!(other.unregister(None).await.unwrap());
+    cluster.settle().await;
+    let result = circuit.try_acquire().await;
+    assert!(
+        matches!(result, Err(CallError::Cluster(Error::NotFound { .. }))),
+        "{result:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_suspect_stops_and_the_circuit_stays_closed() {
-    for (cluster, circuit) in both(Policy::new().max_attempts(2).min_reporters(2)).await {
-        fail(&circuit).await;
-        fail(&circuit).await;
-        cluster.settle().await;
-        assert_eq!(rejection(&circuit).state, StateName::Open);
-        assert_eq!(cluster.status(circuit.name()).unwrap().state, StateName::Closed);
-    }
+    let (cluster, circuit) = start(Policy::new().max_attempts(2).min_reporters(2)).await;
+    fail(&circuit).await;
+    fail(&circuit).await;
+    cluster.settle().await;
+    assert_eq!(rejection(&circuit).state, StateName::Open);
+    assert_eq!(cluster.status(circuit.name()).unwrap().state, StateName::Closed);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_new_policy_changes_how_often_the_client_reports() {
-    for (cluster, circuit) in both(Policy::new()).await {
-        let other = cluster.client().unwrap().circuit("a");
-        let set = Policy::new()
-            .failure_rate_threshold(0.5)
-            .window(crate::Window::Ms(1000));
-        other
-            .configure(crate::Configure {
-                set,
-                clear: Vec::new(),
-            })
-            .await
-            .unwrap();
-        let short_interval = &circuit.cached().unwrap().client().short_interval;
-        within("successes are reported without a flush", async {
-            while cluster.status(circuit.name()).unwrap().totals.successes == 0 {
-                circuit.try_acquire().await.unwrap().success();
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
+    let (cluster, circuit) = start(Policy::new()).await;
+    let other = cluster.client().unwrap().circuit("a");
+    let set = Policy::new()
+        .failure_rate_threshold(0.5)
+        .window(crate::Window::Ms(1000));
+    other
+        .configure(crate::Configure {
+            set,
+            clear: Vec::new(),
         })
-        .await;
-        let set = Policy::new().failure_rate_threshold(0.0);
-        other
-            .configure(crate::Configure {
-                set,
-                clear: Vec::new(),
-            })
-            .await
-            .unwrap();
-        within("reports slow down again", async {
-            while short_interval.interval().is_some() {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
+        .await
+        .unwrap();
+    let short_interval = &circuit.cached().unwrap().client().short_interval;
+    within("successes are reported without a flush", async {
+        while cluster.status(circuit.name()).unwrap().totals.successes == 0 {
+            circuit.try_acquire().await.unwrap().success();
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    let set = Policy::new().failure_rate_threshold(0.0);
+    other
+        .configure(crate::Configure {
+            set,
+            clear: Vec::new(),
         })
-        .await;
-    }
+        .await
+        .unwrap();
+    within("reports slow down again", async {
+        while short_interval.interval().is_some() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -146,7 +141,7 @@ async fn the_response_to_a_report_has_the_suspension() {
         crate::Permit::new(&cached, cached.admit_if_closed().unwrap()).failure("");
     }
     client.reports().flush(Duration::from_secs(10)).await.unwrap();
-    assert!(!cached.read(|gate| gate.is_known(true)));
+    assert!(!cached.read(|gate| gate.is_known()));
     assert!(
         cached
             .change(|gate, now| gate.try_decide(crate::admission::Inside::Nothing, now))

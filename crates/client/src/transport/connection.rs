@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use brama_core::policy::EffectivePolicy;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use http::Uri;
@@ -33,17 +32,7 @@ const MAX_HEADER_BYTES: u32 = 80 * 1024;
 
 /// A connection, or the attempt to make it. All requests that wait for it share it, so a dead node
 /// delays them by one connect timeout together, not by one after the other.
-pub(super) type Connection = Shared<BoxFuture<'static, Result<NodeChannel, ConnectError>>>;
-
-/// A connection that leads to a node.
-#[derive(Clone, Debug)]
-pub(crate) struct NodeChannel {
-    pub(crate) channel: Channel,
-    /// The cluster's default policy. `None` if the node could not read it.
-    pub(crate) defaults: Option<Arc<EffectivePolicy>>,
-    /// Whether the node can begin to serve `brama.v1.Fleet` without a restart.
-    pub(crate) may_upgrade: bool,
-}
+pub(super) type Connection = Shared<BoxFuture<'static, Result<Channel, ConnectError>>>;
 
 /// One attempt to connect, before it begins.
 pub(super) struct Attempt {
@@ -55,12 +44,9 @@ pub(super) struct Attempt {
     pub(super) rotation: usize,
     /// What each timeout gets in addition.
     pub(super) extra_time: Duration,
-    /// The time between pings and the time for their response, if they are not the usual ones.
-    pub(super) ping: Option<Duration>,
     /// Whether the connection is for a subscription. A node that refuses it may still serve calls.
     pub(super) is_extra: bool,
-    /// The attempt stores what the node says in this field and the next.
-    pub(super) has_fleet_protocol: Arc<AtomicBool>,
+    /// The attempt stores what the node says here.
     pub(super) has_holds: Arc<AtomicBool>,
 }
 
@@ -73,14 +59,14 @@ impl Attempt {
         let attempt = async move {
             let result = self.connect(&uri, address_index).await;
             if let Some(nodes) = self.nodes.upgrade() {
-                nodes.on_attempt(&nodes.get(self.node), result.as_ref(), self.is_extra);
+                nodes.on_attempt(&nodes.get(self.node), result.as_ref().err(), self.is_extra);
             }
             result
         };
         attempt.boxed().shared()
     }
 
-    async fn connect(&self, uri: &Uri, address_index: usize) -> Result<NodeChannel, ConnectError> {
+    async fn connect(&self, uri: &Uri, address_index: usize) -> Result<Channel, ConnectError> {
         let [connect_timeout, identify_timeout] =
             [CONNECT_TIMEOUT, IDENTIFY_TIMEOUT].map(|time| time + self.extra_time);
         let (channel, address) =
@@ -99,17 +85,11 @@ impl Attempt {
                 }
             };
         match tokio::time::timeout(identify_timeout, identify(channel.clone(), self.extra_time)).await {
-            Ok(Ok(cluster)) => {
-                if let Some(cluster) = &cluster {
-                    self.has_holds.store(cluster.has_holds, Ordering::Relaxed);
-                    self.has_fleet_protocol
-                        .store(cluster.has_fleet_protocol == Some(true), Ordering::Relaxed);
+            Ok(Ok(has_holds)) => {
+                if let Some(has_holds) = has_holds {
+                    self.has_holds.store(has_holds, Ordering::Relaxed);
                 }
-                Ok(NodeChannel {
-                    channel,
-                    may_upgrade: cluster.as_ref().is_none_or(|it| it.has_fleet_protocol.is_some()),
-                    defaults: cluster.map(|cluster| cluster.defaults),
-                })
+                Ok(channel)
             }
             Ok(Err(error)) if error.is_other_server => Err(ConnectError {
                 message: Arc::from(format!(
@@ -150,8 +130,8 @@ impl Attempt {
                 .origin(uri.clone())
                 .tcp_nodelay(true)
                 .http2_max_header_list_size(MAX_HEADER_BYTES)
-                .http2_keep_alive_interval(self.ping.unwrap_or(KEEPALIVE_INTERVAL))
-                .keep_alive_timeout(self.ping.unwrap_or(KEEPALIVE_TIMEOUT))
+                .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
+                .keep_alive_timeout(KEEPALIVE_TIMEOUT)
                 .keep_alive_while_idle(true)
         };
         let target = format!("http://{address}").parse()?;

@@ -1,5 +1,5 @@
-//! Sends reports and requests for permits with `Fleet.Sync`, or with the methods of `Circuits` if
-//! the cluster lacks it. Sessions and permits are the same for both, so a retry can use the other.
+//! Sends reports and requests for permits with `Fleet.Sync`. A request without `client` is not that
+//! of a deciding client, and uses the methods of `Circuits`.
 
 use brama_proto::reason::ERROR_DOMAIN;
 use brama_proto::v1;
@@ -8,7 +8,6 @@ use brama_proto::v1::fleet_client::FleetClient;
 use tonic::{Request, Response, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
-use super::pool::Pool;
 use super::tls::Channel;
 
 /// The views of 1,000 circuits with the longest texts are larger than tonic's default of 4 MiB.
@@ -18,13 +17,12 @@ pub(crate) fn client(channel: Channel) -> FleetClient<Channel> {
     FleetClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
-/// One attempt to report. A request without `client` is not that of a deciding client.
+/// One attempt to report.
 pub(crate) async fn report(
-    pool: &Pool,
     channel: Channel,
     request: Request<v1::SyncRequest>,
 ) -> Result<Response<v1::SyncResponse>, Status> {
-    if pool.has_fleet_protocol() && request.get_ref().client.is_some() {
+    if request.get_ref().client.is_some() {
         let items = request.get_ref().items.len();
         let response = client(channel).sync(request).await?;
         let is_complete = response.get_ref().results.len() >= items;
@@ -60,11 +58,10 @@ pub(crate) async fn report(
 /// One attempt to get a permit, for the only entry of `acquire`. Also returns the response, for its
 /// views and the pause after a refusal.
 pub(crate) async fn acquire(
-    pool: &Pool,
     channel: Channel,
     request: Request<v1::SyncRequest>,
 ) -> Result<Response<(v1::AcquireResponse, v1::SyncResponse)>, Status> {
-    if !pool.has_fleet_protocol() || request.get_ref().client.is_none() {
+    if request.get_ref().client.is_none() {
         let request = request.map(|mut sync| sync.acquire.pop().unwrap_or_default());
         let response = CircuitsClient::new(channel).acquire(request).await?;
         return Ok(response.map(|answer| (answer, v1::SyncResponse::default())));

@@ -6,7 +6,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use brama_core::policy::EffectivePolicy;
 use brama_proto::reason::ERROR_DOMAIN;
 use brama_proto::transport::{needs_encryption, was_cut};
 use brama_proto::v1;
@@ -15,7 +14,6 @@ use tonic::{Code, Request, Status};
 use tonic_types::StatusExt;
 
 use super::tls::Channel;
-use crate::base::wire::from_proto;
 use crate::outcome::class::TONIC_TIMEOUT;
 
 /// A node that is still recovering its state waits for this long, and then says so.
@@ -24,15 +22,6 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(300);
 /// A header of the fake cluster in the response to `GetConfig`: its views have no holds. So the
 /// view that the client makes from the response to `Register` has none either.
 pub(crate) const NO_HOLDS_HEADER: &str = "brama-no-holds";
-
-/// What a node says about its cluster.
-#[derive(Clone, Debug)]
-pub(super) struct ClusterInfo {
-    pub(super) defaults: Arc<EffectivePolicy>,
-    /// `None`: the node is older than `brama.v1.Fleet`.
-    pub(super) has_fleet_protocol: Option<bool>,
-    pub(super) has_holds: bool,
-}
 
 /// Why an endpoint cannot be used.
 #[derive(Clone, Debug)]
@@ -61,12 +50,9 @@ impl ConnectError {
     }
 }
 
-/// Reads the cluster's default policy: every version has this request, and it changes nothing.
-/// `None`: it is a node, but it cannot serve requests now.
-pub(super) async fn identify(
-    channel: Channel,
-    extra_time: Duration,
-) -> Result<Option<ClusterInfo>, ConnectError> {
+/// Reads the cluster's default policy, which changes nothing. Returns whether the node's views have
+/// holds. `None`: it is a node, but it cannot serve requests now.
+pub(super) async fn identify(channel: Channel, extra_time: Duration) -> Result<Option<bool>, ConnectError> {
     let mut request = Request::new(v1::GetConfigRequest {
         name: None,
         consistency: Some(v1::Consistency {
@@ -75,22 +61,7 @@ pub(super) async fn identify(
     });
     request.set_timeout(NODE_TIMEOUT + extra_time);
     match CircuitsClient::new(channel).get_config(request).await {
-        Ok(response) => {
-            let has_fleet_protocol = response
-                .metadata()
-                .get(brama_proto::FLEET_HEADER)
-                .map(|value| value == "1");
-            let has_holds =
-                has_fleet_protocol == Some(true) && !response.metadata().contains_key(NO_HOLDS_HEADER);
-            let v1::GetConfigResponse { header, policy, .. } = response.into_inner();
-            // A new cluster has no feature level before it has an id.
-            let policy = policy.filter(|_| header.is_none_or(|header| !header.cluster_id.is_empty()));
-            Ok(from_proto::effective(policy).ok().map(|policy| ClusterInfo {
-                defaults: Arc::new(policy),
-                has_fleet_protocol,
-                has_holds,
-            }))
-        }
+        Ok(response) => Ok(Some(!response.metadata().contains_key(NO_HOLDS_HEADER))),
         Err(status) if is_from_node(&status) => Ok(None),
         Err(status) => Err(ConnectError {
             message: describe(&status).into(),

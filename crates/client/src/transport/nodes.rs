@@ -11,7 +11,7 @@ use http::Uri;
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
-use super::connection::{Connection, NodeChannel};
+use super::connection::Connection;
 use super::identify::ConnectError;
 
 /// How long an endpoint is not used after another kind of server answered there.
@@ -80,13 +80,7 @@ impl Nodes {
     }
 
     /// Remembers the end of an attempt to connect, and logs what is new.
-    pub(super) fn on_attempt(
-        &self,
-        node: &Node,
-        result: Result<&NodeChannel, &ConnectError>,
-        is_extra: bool,
-    ) {
-        let error = result.err();
+    pub(super) fn on_attempt(&self, node: &Node, error: Option<&ConnectError>, is_extra: bool) {
         let other_server = error.filter(|error| error.is_other_server);
         let now = other_server.map(|error| (Instant::now(), error.message.clone()));
         let before = std::mem::replace(&mut *node.other_server.lock(), now);

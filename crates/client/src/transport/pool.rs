@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use super::address;
 use super::attempt_error::{AttemptError, Unavailable};
-use super::connection::{Attempt, NodeChannel};
+use super::connection::Attempt;
 use super::nodes::Nodes;
 use super::tls::{Channel, Credentials};
 use crate::types::error::Error;
@@ -28,7 +28,6 @@ pub(crate) struct Pool {
     /// See [`Pool::move_to`].
     moved: Notify,
     /// What the last new connection has found.
-    has_fleet_protocol: Arc<AtomicBool>,
     pub(crate) has_holds: Arc<AtomicBool>,
     /// See [`Pool::extra_time`].
     extra_time_ms: AtomicU32,
@@ -66,7 +65,6 @@ impl Pool {
             rotation: 0,
             preferred: AtomicUsize::new(0),
             moved: Notify::new(),
-            has_fleet_protocol: Arc::default(),
             has_holds: Arc::default(),
             extra_time_ms: AtomicU32::new(0),
             reconnect_at: Mutex::new(None),
@@ -121,6 +119,17 @@ impl Pool {
     pub(crate) fn set_last_error(&self, error: &str) -> bool {
         let before = self.nodes.last_error.lock().replace(error.into());
         before.as_deref() != Some(error)
+    }
+
+    /// A node does not serve `brama.v1.Fleet`, because the feature level of its cluster is too low.
+    /// Its message says what to do.
+    pub(crate) fn on_low_level(&self, status: &tonic::Status) {
+        if self.set_last_error(status.message()) {
+            tracing::warn!(
+                error = status.message(),
+                "the cluster does not serve this client, which decides alone"
+            );
+        }
     }
 
     /// Logs the warning in a response, unless one was logged in the last ten seconds.
@@ -198,11 +207,6 @@ impl Pool {
         self.extra_time_ms.store(ms, Ordering::Relaxed);
     }
 
-    /// Whether the cluster serves `brama.v1.Fleet`. False before the first connection.
-    pub(crate) fn has_fleet_protocol(&self) -> bool {
-        self.has_fleet_protocol.load(Ordering::Relaxed)
-    }
-
     /// The shared connection to `node`.
     ///
     /// # Errors
@@ -210,10 +214,10 @@ impl Pool {
     pub(crate) async fn channel(&self, node: usize) -> Result<Channel, Arc<str>> {
         let (number, node) = (node, self.nodes.get(node));
         node.check_pause()?;
-        let begin = || self.attempt(number, None).begin(&node);
+        let begin = || self.attempt(number, false).begin(&node);
         let connection = node.connection.lock().get_or_insert_with(begin).clone();
         match connection.clone().await {
-            Ok(connected) => Ok(connected.channel),
+            Ok(channel) => Ok(channel),
             Err(error) => {
                 node.forget(&connection);
                 Err(error.message)
@@ -221,29 +225,16 @@ impl Pool {
         }
     }
 
-    fn attempt(&self, node: usize, ping: Option<Duration>) -> Attempt {
+    fn attempt(&self, node: usize, is_extra: bool) -> Attempt {
         Attempt {
             nodes: Arc::downgrade(&self.nodes),
             node,
             credentials: self.credentials.clone(),
             rotation: self.rotation,
             extra_time: self.extra_time(),
-            ping,
-            is_extra: false,
-            has_fleet_protocol: self.has_fleet_protocol.clone(),
+            is_extra,
             has_holds: self.has_holds.clone(),
         }
-    }
-
-    async fn new_channel(&self, node: usize, ping: Option<Duration>) -> Result<NodeChannel, Arc<str>> {
-        let (number, node) = (node, self.nodes.get(node));
-        node.check_pause()?;
-        let attempt = Attempt {
-            is_extra: ping.is_none(),
-            ..self.attempt(number, ping)
-        };
-        let connected = attempt.begin(&node).await;
-        connected.map_err(|error| error.message)
     }
 
     /// Drops a broken connection, so that the next request makes a new one. A channel that
@@ -258,16 +249,10 @@ impl Pool {
     /// # Errors
     /// The error of the connect attempt. Nothing was sent.
     pub(crate) async fn dedicated_channel(&self, node: usize) -> Result<Channel, Arc<str>> {
-        Ok(self.new_channel(node, None).await?.channel)
-    }
-
-    /// As [`Pool::dedicated_channel`], with a ping each `ping`, and the same time for its response:
-    /// a dead node is noticed soon.
-    ///
-    /// # Errors
-    /// As [`Pool::dedicated_channel`].
-    pub(crate) async fn watch_channel(&self, node: usize, ping: Duration) -> Result<NodeChannel, Arc<str>> {
-        self.new_channel(node, Some(ping)).await
+        let (number, node) = (node, self.nodes.get(node));
+        node.check_pause()?;
+        let connected = self.attempt(number, true).begin(&node).await;
+        connected.map_err(|error| error.message)
     }
 
     /// Lets a request be retried if its token, `used`, was refused and the token file has changed.

@@ -79,8 +79,7 @@ pub struct Config {
     pub policy: EffectivePolicy,
     /// The global options in effect. Empty for a circuit.
     pub global: GlobalOptions,
-    /// For each option with a value: where it comes from, and what it hides. Empty if the node is
-    /// older than 0.8.0.
+    /// For each option with a value: where it comes from, and what it hides.
     pub origins: Vec<OptionOrigin>,
     /// The service whose deployments the policy of the circuit follows.
     pub service: Option<String>,

@@ -162,9 +162,15 @@ async fn the_program_chooses_what_the_fleet_learns_about_a_failure() {
             .unwrap()
             .to_string()
     };
-    assert_eq!(reason_with(Client::builder()).await, "no row for ann");
-    let of_type = reason_with(Client::builder().reasons(Reasons::Type)).await;
+    assert_eq!(
+        reason_with(Client::builder().reasons(Reasons::Text)).await,
+        "no row for ann"
+    );
+    let of_type = reason_with(Client::builder()).await;
     assert_eq!(of_type, std::any::type_name::<std::io::Error>());
+    let only_class = Client::builder()
+        .describe_failure(|_, failure| brama_client::Failure::new(failure.reason).class("own"));
+    assert_eq!(reason_with(only_class).await, of_type);
     let chosen = Client::builder().describe_failure(|circuit, failure| {
         let last_line = failure.reason.lines().last().unwrap();
         brama_client::Failure::new(format!("{circuit}: {last_line}, password=SECRET"))

@@ -27,7 +27,7 @@ async fn last_finding(client: &Client, circuit: &Circuit) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn facts_decide_unless_the_program_names_the_class_or_hides_the_code() {
+async fn facts_decide_unless_the_program_names_the_class() {
     let cluster = Cluster::start().await;
     let builder = || cluster.settings(0);
     for (builder, code, expected) in [
@@ -38,7 +38,11 @@ async fn facts_decide_unless_the_program_names_the_class_or_hides_the_code() {
             "SlowDown",
             "failure None",
         ),
-        (builder().reasons(Reasons::Type), "SlowDown", "wrong_request None"),
+        (
+            builder().reasons(Reasons::Type),
+            "SlowDown",
+            r#"throttled Some("SlowDown")"#,
+        ),
     ] {
         let client = builder.connect_lazy().unwrap();
         let circuit = client.circuit("a");

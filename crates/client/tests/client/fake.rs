@@ -38,7 +38,7 @@ async fn the_clock_advances_at_once_and_every_client_is_up_to_date() {
     else {
         panic!("the circuit is open")
     };
-    assert_eq!(reason.as_deref(), Some("boom"));
+    assert_eq!(reason.as_deref(), Some("str"));
     assert!(retry_after.unwrap() <= Duration::from_secs(10));
 
     cluster.advance(Duration::from_millis(9_999)).await;

@@ -14,6 +14,7 @@ mod blocking;
 mod calls;
 mod deployments;
 mod edges;
+mod error_texts;
 mod facts;
 mod failover;
 mod fake;

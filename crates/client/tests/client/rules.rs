@@ -395,7 +395,7 @@ async fn only_the_sick_replica_stops_calling() {
     assert_eq!(*state, StateName::Open);
     assert_eq!(
         reason.as_deref(),
-        Some("only the calls of this client fail: boom")
+        Some("only the calls of this client fail: alloc::string::String")
     );
     for _ in 0..100 {
         healthy.call(works()).await.unwrap();

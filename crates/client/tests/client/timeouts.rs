@@ -39,7 +39,7 @@ async fn a_call_without_a_result_within_its_limit_fails() {
     );
     cluster.settle().await;
     let status = cluster.status(circuit.name()).unwrap();
-    assert_eq!(status.last_reason.as_deref(), Some("http://bank/"));
+    assert_eq!(status.last_reason.as_deref(), Some("str"));
 
     let error = circuit.call_within(LIMIT, hangs()).await.unwrap_err();
     assert_eq!(error.to_string(), "no result within 20ms");

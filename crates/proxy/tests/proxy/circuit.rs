@@ -116,6 +116,46 @@ async fn a_node_gets_the_facts_that_a_client_would_report_and_no_secret() {
 }
 
 #[tokio::test]
+async fn no_request_to_a_node_has_a_word_of_the_upstream_or_of_an_error() {
+    let cluster = Cluster::start(Options {
+        links: true,
+        ..Options::default()
+    })
+    .await;
+    cluster.link(0).lose_requests_with("secret");
+    let last_reason = async |test: &Test| {
+        test.await_outcomes([0, 1, 0]).await;
+        let flushed = test.client.flush().await;
+        assert_eq!(cluster.link(0).lost_requests(), 0);
+        flushed.unwrap();
+        circuit_of(test)
+            .await
+            .status()
+            .await
+            .unwrap()
+            .last_reason
+            .unwrap()
+    };
+    let test = Test::with(client_of(&cluster), |_| {}).await;
+    answer(
+        &test,
+        "500 secret",
+        br#"{"error":"secret","reason":"see order #secret"}"#,
+    )
+    .await;
+    assert_eq!(&*last_reason(&test).await, "500 Internal Server Error");
+
+    let port = Port::reserve().unwrap();
+    let closed = format!("http://{}", port.address()).parse().unwrap();
+    let test = Test::with(client_of(&cluster), |settings| settings.upstream = closed).await;
+    assert_eq!(
+        test.call(SECRET_REQUEST).await.error().await,
+        "502 upstream_unreachable"
+    );
+    assert_eq!(&*last_reason(&test).await, "ConnectionRefused");
+}
+
+#[tokio::test]
 async fn a_rejection_says_so_and_sends_nothing() {
     let cluster = Cluster::start(Options::default()).await;
     let test = Test::with(client_of(&cluster), |_| {}).await;

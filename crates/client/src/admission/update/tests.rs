@@ -15,11 +15,11 @@
 //! `admit` and `reject` begin a call, and assert that decision. `take_urgent` says whether the
 //! client wants to report at once.
 
-use brama_core::event::{Event, EventDetails, EventKind, EventSubkind};
 use brama_core::policy::Expiry;
 use brama_core::report::Outcome;
 
 use super::*;
+use crate::admission::status_views;
 use crate::admission::tests::{SESSION, Test, closed, status, view};
 
 #[test]
@@ -44,22 +44,23 @@ fn a_suspended_client_stops_until_its_own_probe_succeeds() {
     let mut quick = status(StateName::Closed, 1, 2);
     quick.policy.expiry = Expiry::Ms(30);
     circuit.on_status(&quick);
-    let suspects = |suspects: Vec<u128>, revision| Event {
-        revision,
-        kind: EventKind::Configured,
-        subkind: Some(EventSubkind::ReporterSuspect),
-        new_state: Some(StateName::Closed),
-        reason: Some("boom".into()),
-        generation: 1,
-        details: Some(Box::new(EventDetails {
-            suspects,
-            ..EventDetails::default()
-        })),
-        ..Event::default()
+    let suspend = |circuit: &mut Test, sessions: &[u128], revision| {
+        let mut view = view(&CircuitStatus {
+            revision,
+            ..quick.clone()
+        });
+        status_views::remove_holds(&mut view.message);
+        view.message.suspension = Some(v1::Suspension {
+            revision,
+            sessions: sessions.iter().map(|id| id.to_be_bytes().to_vec()).collect(),
+            remaining_ms: None,
+            reason: Some("boom".into()),
+        });
+        circuit.update(view, Source::Sync);
     };
-    circuit.on_event(&suspects(vec![8], 3));
+    suspend(&mut circuit, &[8], 3);
     assert!(circuit.is_fast(), "another client");
-    circuit.on_event(&suspects(vec![8, SESSION], 4));
+    suspend(&mut circuit, &[8, SESSION], 4);
     let rejection = circuit.reject();
     assert_eq!(rejection.state, StateName::Open);
     assert_eq!(
@@ -83,7 +84,7 @@ fn a_suspended_client_stops_until_its_own_probe_succeeds() {
     assert!(items.iter().all(|item| item.generation == Some(1)), "{items:?}");
 
     // A change of the circuit's state also ends a suspension.
-    circuit.on_event(&suspects(vec![SESSION], 6));
+    suspend(&mut circuit, &[SESSION], 6);
     circuit.reject();
     circuit.on_status(&status(StateName::Closed, 3, 7));
     assert!(circuit.is_fast());

@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 
 use brama_core::Refusal;
-use brama_core::command::query::CircuitStatus;
 use brama_core::selector::Selector;
 use brama_proto::v1;
 
@@ -23,13 +22,6 @@ pub(crate) fn to_proto(selector: &Selector) -> Result<v1::Selector, Error> {
         return Err(Refusal::invalid("selector.metadata", "has two conditions for the same key").into());
     }
     Ok(selector.into())
-}
-
-/// Whether a circuit matches. Nodes of older versions ignore selectors.
-pub(crate) fn matches(selector: &Selector, circuit: &CircuitStatus) -> bool {
-    selector.matches_name(&circuit.name)
-        && selector.matches_metadata(&circuit.metadata)
-        && selector.matches_state(circuit.state, circuit.mode())
 }
 
 /// As [`to_proto`], for a subscription or a profile.

@@ -5,7 +5,7 @@
 
 use brama_core::report::meaning::{Facts, MAX_MEMBERS};
 
-use super::specific_type;
+use super::{ends_in_string, is_known_code, specific_type};
 use crate::outcome::search::{around, causes};
 
 /// How the messages of PostgreSQL and MySQL begin, with their SQLSTATE.
@@ -153,10 +153,12 @@ fn answer(cause: &str, rest: &str) -> Option<Facts> {
 /// sqlx, mysql and mysql_async all write `1062 (23000)`, so they share one name.
 fn mysql(cause: &str) -> Option<Facts> {
     let (before, sqlstate) = cause.strip_suffix(')')?.rsplit_once(" (")?;
-    let number = before.rsplit("ERROR ").next()?.parse().ok()?;
-    (number >= 1000 && is_sqlstate(sqlstate)).then(|| Facts {
+    let number: u16 = before.rsplit("ERROR ").next()?.parse().ok()?;
+    let is_of_mysql = sqlstate.starts_with(|first: char| first.is_ascii_digit())
+        || ["HY", "XA"].iter().any(|class| sqlstate.starts_with(class));
+    (number >= 1000 && is_sqlstate(sqlstate) && is_of_mysql).then(|| Facts {
         sqlstate: sqlstate.to_owned(),
-        ..of_type("mysql::MySqlError", number)
+        ..of_type("mysql::MySqlError", number.into())
     })
 }
 
@@ -179,11 +181,16 @@ fn sqlite(cause: &str) -> Option<Facts> {
     }
 }
 
-/// The crate `redis` puts the first word of a refusal in quotes.
+/// The crate `redis` puts the first word of a refusal in quotes. Other texts quote private words.
 fn redis(cause: &str) -> Option<Facts> {
     let word = cause.strip_prefix('"')?.strip_suffix('"')?;
-    ((1..=16).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_uppercase()))
-        .then(|| of_code(word))
+    ((1..=16).contains(&word.len()) && word.bytes().all(|byte| byte.is_ascii_uppercase())).then(|| {
+        if is_known_code(word) {
+            of_code(word)
+        } else {
+            Facts::default()
+        }
+    })
 }
 
 /// A command has one number. A write has one for each document, and one for its write concern.
@@ -242,17 +249,4 @@ fn is_sqlstate(code: &str) -> bool {
         && code
             .bytes()
             .all(|byte| byte.is_ascii_digit() || byte.is_ascii_uppercase())
-}
-
-/// Whether a text of `Debug` ends inside a string, such as the body of a response.
-fn ends_in_string(text: &str) -> bool {
-    let (mut bytes, mut is_inside) = (text.bytes(), false);
-    while let Some(byte) = bytes.next() {
-        match byte {
-            b'\\' => _ = bytes.next(),
-            b'"' => is_inside = !is_inside,
-            _ => {}
-        }
-    }
-    is_inside
 }

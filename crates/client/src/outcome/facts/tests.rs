@@ -40,6 +40,30 @@ fn texts_give_their_status_and_codes() {
 }
 
 #[test]
+fn no_word_of_a_message_is_a_fact() {
+    for (text, fields) in [
+        ("invalid key: sk_live_Ann", ""),
+        ("refused for reason Ann", ""),
+        ("failed", r#"E { reason: "Ann@example.com" }"#),
+        ("failed", r##"E { reason: "#Ann" }"##),
+        ("failed", r#"E { code: Some("Some Ann") }"#),
+        ("failed", r#"E { message: "wrong { code: Ann }" }"#),
+        ("failed", r#"E { body: "{\"type\":\"Ann\"}" }"#),
+        ("no { code: Ann }", "no { code: Ann }"),
+        (r#"no user: "ANN""#, ""),
+        ("order: 1234 (ANN12)", ""),
+    ] {
+        remember(&format_args!("{fields}"), text);
+        assert_eq!(of_reason(text), Facts::default(), "{text} {fields}");
+    }
+    remember(
+        &format_args!(r#"E {{ status: 400, code: Some("own_code") }}"#),
+        "failed",
+    );
+    assert_eq!(of_reason("failed").codes, ["own_code"]);
+}
+
+#[test]
 fn the_network_counts_only_against_an_answer() {
     assert!(of_reason("404 Not Found: Connection refused (os error 111)").network);
     assert!(!are_worth_sending(&of_reason(

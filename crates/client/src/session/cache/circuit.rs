@@ -244,18 +244,27 @@ impl CachedCircuit {
     /// Records the outcome of the call with this key. The key is not valid afterwards.
     #[cold]
     pub(crate) fn end(&self, key: CallKey, ending: Ending) -> CallOutcome {
+        let mut text = None;
         let ending = match ending {
             Ending::Failure(failure) if failure.only_if_adaptive && !self.read(Gate::has_slots) => {
                 Ending::Success
             }
             Ending::Dropped if std::thread::panicking() => Ending::Ignored,
-            ending => ending.map(|failure| self.client.reported(&self.name, failure)),
+            ending => ending.map(|failure| {
+                let outcomes;
+                (outcomes, text) = self.client.reported(&self.name, failure);
+                outcomes
+            }),
         };
         let needs_order = !matches!(ending, Ending::Success | Ending::Ignored);
         let (outcome, duration) = self.locked(needs_order, |state, now| {
             let stored = state.take(key);
             let (call, stalled) = (stored.call, || self.stalled(stored));
-            (state.gate.end(call, ending, stalled, now), call.age(now))
+            let outcome = state.gate.end(call, ending, stalled, now);
+            if outcome == CallOutcome::Failure {
+                state.rejections.on_failure(text, now);
+            }
+            (outcome, call.age(now))
         });
         self.client
             .hooks

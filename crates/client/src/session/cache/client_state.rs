@@ -23,12 +23,10 @@ use super::view_needs::ViewNeeds;
 use crate::admission::{OnUnreachable, Outcomes, Settings};
 use crate::base::stalls::Stalls;
 use crate::outcome::failure::{Failure, Reasons};
+use crate::outcome::origin::Fingerprint;
 use crate::outcome::secrets::{Reason, fitting_reason};
-use crate::outcome::{class, facts};
+use crate::outcome::{class, facts, type_reason};
 use crate::session::hooks::Hooks;
-
-/// Programs filter their logs by this released name.
-const LOG_TARGET: &str = "brama_client::cache::client_state";
 
 #[derive(Debug, Default)]
 pub(crate) struct ClientState {
@@ -161,57 +159,52 @@ impl ClientState {
         if !self.decides_alone.load(Ordering::Relaxed) && !self.decides_alone.swap(true, Ordering::Relaxed) {
             let on_unreachable = self.settings.on_unreachable;
             tracing::warn!(
-                target: LOG_TARGET,
                 ?on_unreachable,
                 "this client decides about calls without the cluster"
             );
         }
     }
 
-    /// What the cluster gets of a failure. The caller holds no lock.
-    pub(crate) fn reported(&self, circuit: &CircuitName, failure: Failure) -> Outcomes {
+    /// What the cluster gets of a failure, and the text for this process's log. The caller holds no
+    /// lock.
+    pub(crate) fn reported(&self, circuit: &CircuitName, failure: Failure) -> (Outcomes, Option<Reason>) {
         let may_be_timeout = class::may_be_timeout(&failure.reason);
         let error_type = failure.error_type;
         let own_class = class::of_reason(&failure.reason);
         let mut facts = facts::of_failure(&failure.reason, own_class.as_deref(), error_type);
         facts.codes.extend(failure.codes.iter().cloned());
-        let refusal =
-            facts::databases::refusal(&facts, error_type).map(|text| (failure.reason.clone(), text));
+        let refusal = facts::databases::refusal(&facts, error_type)
+            .map(|text| (Fingerprint::of(&failure.reason), text));
         let mut failure = self.hooks.describe(circuit, failure);
         // A reason that the program's hook has chosen stays.
-        if let Some((_, text)) = refusal.filter(|(original, _)| *original == failure.reason) {
-            failure.reason = text;
-        }
+        let refusal = refusal.filter(|(original, _)| *original == Fingerprint::of(&failure.reason));
+        let text = Reason::of_text(match &refusal {
+            Some((_, text)) => text,
+            None => facts::databases::without_values(&failure.reason),
+        });
+        let reason = match failure.origin.take() {
+            Some(mut origin) if self.reasons == Reasons::Type => {
+                origin.error_type = error_type.or(origin.error_type);
+                let reason = type_reason::of(&origin, &failure.reason, &facts);
+                Some(Reason::Public(fitting_reason(&reason)))
+            }
+            _ => text.clone(),
+        };
         let advised = failure
             .advised
             .or(failure.retry_after.filter(|time| !time.is_zero()));
         facts.retry_after_ms =
             (advised.and_then(|time| time.as_millis().try_into().ok())).or(facts.retry_after_ms);
-        if self.reasons == Reasons::Type {
-            facts.codes.clear();
-            facts.members.iter_mut().for_each(|member| member.codes.clear());
-        }
         let has_facts = facts::are_worth_sending(&facts)
             && failure.class == own_class
             && own_class != Some(class::TIMEOUT);
-        let reason = self.reason(
-            facts::databases::without_values(&failure.reason),
-            error_type.or(failure.class.as_deref()),
-        );
-        Outcomes {
+        let outcomes = Outcomes {
             reason,
             facts: has_facts.then(|| Box::new(facts)),
             may_be_timeout: may_be_timeout && failure.class.is_none(),
             ..Outcomes::failure("", failure.class, failure.retry_after)
-        }
-    }
-
-    /// The reason for a text. `kind`: the type of the error, or the class of the failure.
-    pub(crate) fn reason(&self, text: &str, kind: Option<&str>) -> Option<Reason> {
-        match self.reasons {
-            Reasons::Text => Reason::of_text(text),
-            Reasons::Type => Some(Reason::Public(fitting_reason(kind.unwrap_or("failure")))),
-        }
+        };
+        (outcomes, text)
     }
 
     /// Tells the report task to report the outcomes of this circuit at once.

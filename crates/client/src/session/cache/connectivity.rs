@@ -6,9 +6,6 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, ReentrantMutex};
 use tokio::sync::broadcast;
 
-/// Programs filter their logs by this released name.
-const LOG_TARGET: &str = "brama_client::cache::connectivity";
-
 /// Events that are kept for a slow reader of
 /// [`Client::health_events`](crate::Client::health_events).
 const MAX_EVENTS: usize = 16;
@@ -133,7 +130,6 @@ impl Connectivity {
     pub(crate) fn log_if_stopped(&self) {
         if self.has_stopped() && !self.stop_is_logged.swap(true, Ordering::Relaxed) {
             tracing::warn!(
-                target: LOG_TARGET,
                 "the runtime of this client has ended: the client decides alone and reports nothing; \
                  create it in a runtime that lasts"
             );
@@ -174,7 +170,7 @@ impl Connectivity {
             let _ = self.online.send(true);
         }
         if let Some(after) = was_degraded_for {
-            tracing::info!(target: LOG_TARGET, ?after, "the cluster is reachable again");
+            tracing::info!(?after, "the cluster is reachable again");
             let _ = self.events.send(HealthEvent::Recovered { after });
         }
     }
@@ -184,7 +180,7 @@ impl Connectivity {
         let _changing = self.changing.lock();
         let is_new = !self.is_degraded();
         if is_new && !self.has_stopped() {
-            tracing::warn!(target: LOG_TARGET, "the cluster is unreachable; the client decides alone");
+            tracing::warn!("the cluster is unreachable; the client decides alone");
         }
         self.enter(Mode::Degraded);
         update_circuits();

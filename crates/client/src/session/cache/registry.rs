@@ -27,9 +27,6 @@ use super::declared::Declared;
 use crate::admission::{Gate, Source, View};
 use crate::types::error::Error;
 
-/// Programs filter their logs by this released name.
-const LOG_TARGET: &str = "brama_client::cache::registry";
-
 /// Circuits of one client. Each takes a few kilobytes, and a name in the watch.
 pub(super) const MAX_CIRCUITS: usize = 10_000;
 /// Each lookup with the lock pays for copying this many entries.
@@ -291,7 +288,7 @@ impl Registry {
             return;
         }
         if !before.is_empty() {
-            tracing::warn!(target: LOG_TARGET, %before, now = %id, "another cluster runs at these addresses");
+            tracing::warn!(%before, now = %id, "another cluster runs at these addresses");
             self.change_all(|gate, _| gate.accept_any_revision());
         }
         // Last: a report that sees the new id must find the circuits ready to be registered again.

@@ -1,7 +1,8 @@
 //! Logs when this client starts and stops rejecting the calls of a circuit, at a bounded rate.
 //!
 //! A circuit has at most one pair of lines in a [`PERIOD`]. A client has at most [`MAX_LINES`] in
-//! it, and then counts further circuits. Failures are not logged: they come from other programs.
+//! it, and then counts further circuits. The line of a rejection has the text of this process's
+//! last failure, which no node gets. It never has the fleet's reason, which other programs write.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -12,13 +13,13 @@ use brama_proto::convert::escaped;
 use parking_lot::Mutex;
 
 use crate::admission::Gate;
+use crate::outcome::secrets::Reason;
 use crate::types::call_error::{Rejection, RejectionCause};
-
-/// Programs filter their logs by this released name.
-const LOG_TARGET: &str = "brama_client::cache::rejection_log";
 
 const PERIOD: Duration = Duration::from_secs(10);
 const MAX_LINES: u32 = 20;
+/// An older failure does not explain a rejection.
+const MAX_FAILURE_AGE: Duration = Duration::from_secs(60);
 
 /// The log of a client.
 #[derive(Debug, Default)]
@@ -41,7 +42,12 @@ struct Lines {
 
 #[derive(Debug)]
 enum Line {
-    Rejects(CircuitName, RejectionCause, Option<Arc<str>>),
+    Rejects {
+        name: CircuitName,
+        cause: RejectionCause,
+        shedding_reason: Option<Arc<str>>,
+        last_failure: Option<Reason>,
+    },
     Admits(CircuitName),
     Missing(CircuitName),
     MoreReject(u64),
@@ -53,6 +59,8 @@ enum Line {
 pub(super) struct Rejections {
     /// The cause of the last rejection, with the reason of a shedding. `None`: all calls pass.
     cause: Option<(RejectionCause, Option<Arc<str>>)>,
+    /// The text of the last failure in this process, and its time.
+    last_failure: Option<(Reason, Instant)>,
     /// Whether the log says that calls are rejected, and whether it names the circuit for that.
     is_logged: bool,
     is_named: bool,
@@ -64,6 +72,10 @@ pub(super) struct Rejections {
 impl Rejections {
     pub(super) fn add(&mut self, rejection: &Rejection) {
         self.cause = Some((rejection.cause, rejection.shedding_reason.clone()));
+    }
+
+    pub(super) fn on_failure(&mut self, text: Option<Reason>, now: Instant) {
+        self.last_failure = text.map(|text| (text, now));
     }
 
     /// Returns whether the caller must [write](RejectionLog::write) the log.
@@ -97,7 +109,13 @@ impl Rejections {
             (self.is_named, self.quiet_until) = (lines.room > 0, Some(now + PERIOD));
         }
         let line = match self.cause.clone() {
-            Some((cause, shedding_reason)) => Line::Rejects(name.clone(), cause, shedding_reason),
+            Some((cause, shedding_reason)) => Line::Rejects {
+                name: name.clone(),
+                cause,
+                shedding_reason,
+                last_failure: (self.last_failure.clone())
+                    .and_then(|(text, at)| (now < at + MAX_FAILURE_AGE).then_some(text)),
+            },
             None if is_missing => Line::Missing(name.clone()),
             None => Line::Admits(name.clone()),
         };
@@ -147,21 +165,31 @@ impl RejectionLog {
 impl Line {
     fn write(self) {
         match self {
-            Self::Rejects(name, cause, shedding_reason) => {
+            Self::Rejects {
+                name,
+                cause,
+                shedding_reason,
+                last_failure,
+            } => {
+                let last_failure = last_failure.and_then(Reason::into_public);
                 let (name, why) = (escaped(&name), cause.explanation(shedding_reason.as_deref()));
-                tracing::warn!(target: LOG_TARGET, "the circuit {name} rejects calls ({}): {why}", cause.name());
+                tracing::warn!(
+                    last_failure = last_failure.as_deref(),
+                    "the circuit {name} rejects calls ({}): {why}",
+                    cause.name()
+                );
             }
             Self::Admits(name) => {
-                tracing::info!(target: LOG_TARGET, "the circuit {} admits calls again", escaped(&name))
+                tracing::info!("the circuit {} admits calls again", escaped(&name))
             }
             Self::Missing(name) => {
-                tracing::info!(target: LOG_TARGET, "the circuit {} is not registered any more", escaped(&name))
+                tracing::info!("the circuit {} is not registered any more", escaped(&name))
             }
             Self::MoreReject(count) => {
-                tracing::warn!(target: LOG_TARGET, "{count} more circuits reject calls")
+                tracing::warn!("{count} more circuits reject calls")
             }
             Self::MoreAdmit(count) => {
-                tracing::info!(target: LOG_TARGET, "{count} more circuits admit calls again")
+                tracing::info!("{count} more circuits admit calls again")
             }
         }
     }

@@ -4,7 +4,6 @@ use std::sync::{Arc, Barrier};
 use brama_core::CircuitName;
 use brama_core::circuit::StateName;
 use brama_core::command::ReportItem;
-use brama_core::event::EventKind;
 use brama_core::report::{Outcome, Summary};
 use parking_lot::Mutex;
 use proptest::prelude::*;
@@ -12,7 +11,7 @@ use proptest::prelude::*;
 use super::CachedCircuit;
 use super::client_state::ClientState;
 use super::registry::{MAX_CIRCUITS, Registry};
-use crate::admission::tests::{TIME, event, status, view};
+use crate::admission::tests::{TIME, status, view};
 use crate::admission::{Ending, ReportKind, Source};
 use crate::outcome::failure::Failure;
 use crate::types::error::Error;
@@ -70,12 +69,12 @@ fn an_opening_in_the_response_to_an_offline_client_ends_without_a_stream() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(size::size(12, 64)))]
 
-    /// Calls run one after the other on several threads, while items are taken and events arrive.
+    /// Calls run one after the other on several threads, while items are taken and views arrive.
     /// The reported outcomes must be in the order of the calls.
     #[test]
     fn outcomes_of_dependent_calls_are_reported_in_order(
         script in proptest::collection::vec((0_usize..4, 0_u8..6), 1..200),
-        event_positions in proptest::collection::vec(0_usize..200, 0..8),
+        view_positions in proptest::collection::vec(0_usize..200, 0..8),
     ) {
         let circuit = closed(&Registry::new(Arc::default()), "payment_api");
         let position = Mutex::new(0_usize);
@@ -121,12 +120,12 @@ proptest! {
                 let mut revision = 1;
                 while *position.lock() < script.len() {
                     report(&circuit);
-                    // Events about failures of other clients must not change the order.
-                    if event_positions.contains(&*position.lock()) {
+                    // Views about failures of other clients must not change the order.
+                    if view_positions.contains(&*position.lock()) {
                         revision += 1;
-                        let failures = u32::from(revision % 2 == 0);
-                        let failure = event(EventKind::Failure, StateName::Closed, 3, revision, failures);
-                        circuit.adapt(|gate| gate.view_after_event(&failure, TIME));
+                        let mut changed = status(StateName::Closed, 3, revision);
+                        changed.failure_count = u32::from(revision % 2 == 0);
+                        circuit.adapt(|_| Some(view(&changed)));
                     }
                     std::thread::yield_now();
                 }

@@ -100,8 +100,7 @@ pub(crate) async fn send_acquire(
         with_status: true,
         ..Default::default()
     };
-    let send = |channel, request| fleet::acquire(pool, channel, request);
-    let (answer, response) = retry::call(pool, idempotency, deadline.into(), request, send).await?;
+    let (answer, response) = retry::call(pool, idempotency, deadline.into(), request, fleet::acquire).await?;
     let pause_ms = response.permits.first().map_or(0, |permit| permit.pause_ms);
     let pause = Duration::from_millis(pause_ms.into());
     registry.on_response(response);

@@ -27,9 +27,6 @@ use crate::transport::tls::Channel;
 use crate::types::error::Error;
 use crate::types::requests::{Register, Registered};
 
-/// Programs filter their logs by this released name.
-const LOG_TARGET: &str = "brama_client::session::registration";
-
 /// The longest time of one attempt of [`send_unanswered`].
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -114,8 +111,7 @@ pub(crate) async fn send_register(
         actor,
         origin,
     };
-    let send = |node, request| attempt(node, request, circuit);
-    let result = retry::call(pool, request.idempotency(), deadline, request, send).await;
+    let result = retry::call(pool, request.idempotency(), deadline, request, attempt).await;
     if !result.as_ref().is_err_and(|failed| failed.error.is_temporary()) {
         circuit.change(|gate, _| gate.registration.on_declared(follows));
     }
@@ -131,7 +127,6 @@ pub(crate) async fn send_register(
     if !look_alikes.is_empty() {
         let others: Vec<_> = look_alikes.iter().map(escaped).collect();
         tracing::warn!(
-            target: LOG_TARGET,
             circuit = escaped(name),
             others = others.join(", "),
             "other circuits have names that look the same; each counts its own calls"
@@ -144,7 +139,6 @@ pub(crate) async fn send_register(
     });
     match (&kept, &response.note) {
         (Some(kept), _) => tracing::warn!(
-            target: LOG_TARGET,
             circuit = escaped(name),
             options = option_names(&kept.options.options(), &kept.options.added_options()).join(", "),
             manual_opening = kept.opening,
@@ -154,7 +148,7 @@ pub(crate) async fn send_register(
         (None, None) => policy_notes::compare(circuit, &register.policy, &status.policy),
     }
     for warning in status.policy.warnings() {
-        tracing::warn!(target: LOG_TARGET, circuit = escaped(name), "{warning}");
+        tracing::warn!(circuit = escaped(name), "{warning}");
     }
     Ok(Registered {
         circuit: status,
@@ -167,10 +161,8 @@ pub(crate) async fn send_register(
 async fn attempt(
     node: Channel,
     mut request: Request<v1::RegisterRequest>,
-    circuit: &CachedCircuit,
 ) -> Result<Response<v1::RegisterResponse>, Status> {
     if let Some(deployment) = &mut request.get_mut().deployment {
-        policy_notes::warn_of_old_node(node.clone(), circuit).await;
         deployment.process_age_ms = u64::try_from(base::age::get().as_millis()).unwrap_or(u64::MAX);
     }
     CircuitsClient::new(node).register(request).await
@@ -213,7 +205,7 @@ pub(crate) async fn register_for_report(
             }
             Err(error) => {
                 let name = escaped(circuit.name());
-                tracing::warn!(target: LOG_TARGET, %error, circuit = name, "the outcomes of a circuit do not count");
+                tracing::warn!(%error, circuit = name, "the outcomes of a circuit do not count");
                 return false;
             }
         }
@@ -235,7 +227,7 @@ pub(crate) async fn send_unanswered(pool: Arc<Pool>, registry: Arc<Registry>, st
                     && error.is_temporary()
                 {
                     let name = escaped(circuit.name());
-                    tracing::debug!(target: LOG_TARGET, %error, circuit = name, "could not register a circuit yet");
+                    tracing::debug!(%error, circuit = name, "could not register a circuit yet");
                     tokio::time::sleep(pauses.next().unwrap_or(TIMEOUT)).await;
                     continue;
                 }
@@ -247,7 +239,7 @@ pub(crate) async fn send_unanswered(pool: Arc<Pool>, registry: Arc<Registry>, st
                     Err(Error::AlreadyRegistered { .. }) if is_created => {}
                     Err(error) => {
                         let name = escaped(circuit.name());
-                        tracing::warn!(target: LOG_TARGET, %error, circuit = name, "the cluster refused to register a circuit");
+                        tracing::warn!(%error, circuit = name, "the cluster refused to register a circuit");
                     }
                 }
             }

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use brama_client::{CallOutcome, Client, ClientBuilder, Policy};
+use brama_client::{CallOutcome, Client, ClientBuilder, Policy, Reasons};
 use brama_harness::in_process::{self, Options};
 pub use brama_harness::link::Link;
 use brama_harness::spec::ElectionTimeout;
@@ -22,10 +22,11 @@ pub const LONG: Duration = Duration::from_secs(600);
 /// A test holds this while it installs clients: `cargo test` runs all tests in one process.
 pub static INSTALLED_CLIENT: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
 
-/// Settings with which a client on a busy machine neither gives up nor decides alone.
+/// Settings with which a client on a busy machine neither gives up nor decides alone. It sends
+/// the texts of errors, by which tests tell failures apart.
 pub fn patient() -> ClientBuilder {
     let settings = Client::builder().timeout(TIMEOUT).acquire_timeout(TIMEOUT);
-    settings.unreachable_after(LONG)
+    settings.unreachable_after(LONG).reasons(Reasons::Text)
 }
 
 /// Lets a test with a paused clock use sockets whose other end is in its runtime or in the kernel.
