@@ -1,18 +1,5 @@
-//! Computes the time to retry of a call that is rejected after a circuit's open period.
-//!
-//! The *open period* is the time for which a circuit stays open. A rejection tells its caller when
-//! to try again. So all jobs that an open circuit has rejected return when its open period ends.
-//! Only one of them can be the *probe*, the call that tests the dependency. If the others were told
-//! to return at once, they would use up their attempts while the probe runs.
-//!
-//! So they get a time to retry that grows, the *advice*. It is 0.5 s plus twice the time since the
-//! first rejection after the open period, and at most 20 s. It is then multiplied by a random
-//! factor from 1 to 1.5, so that the jobs do not return together.
-//!
-//! For example, the first job is told 0.5 to 0.75 s. For a job that is rejected 2 s later, the
-//! advice is 0.5 + 2 × 2 = 4.5 s, so that job is told 4.5 to 6.75 s.
-//!
-//! The client does not enforce the advice. A call that returns earlier is decided as usual.
+//! Computes the time to retry of a call that is rejected after the open period. See "Advice" in
+//! docs/internals/mechanisms.md.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -24,17 +11,14 @@ use rand::{Rng, SeedableRng};
 const SHORTEST: Duration = Duration::from_millis(500);
 /// The advice stops growing here, before the random factor.
 const LONGEST: Duration = Duration::from_secs(20);
-/// The advice begins again at [`SHORTEST`] if all advised times have passed, and no call is
-/// rejected for this long after them.
+/// The advice begins again after this time without a rejection, once all advised times have passed.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// The advice of one circuit.
 #[derive(Debug)]
 pub(super) struct Advice {
     /// The time from the first rejection to the last advised retry.
     span: Option<Range<Instant>>,
-    /// A separate random generator. If advice drew from the circuit's generator, it would change
-    /// the random decisions of a simulation with a fixed seed.
+    /// Separate, so that advice changes no decision of a simulation with a fixed seed.
     random: SmallRng,
 }
 
@@ -46,7 +30,6 @@ impl Advice {
         }
     }
 
-    /// Returns the time to retry for a call that is rejected now.
     pub(super) fn next(&mut self, now: Instant) -> Duration {
         self.span.take_if(|span| now > span.end + IDLE);
         let span = self.span.get_or_insert(now..now);

@@ -1,19 +1,5 @@
-//! Gives each call that an adaptive circuit rejects its own time to retry.
-//!
-//! An adaptive circuit protects an overloaded dependency by rejecting a part of the calls, which is
-//! called *shedding*. If 100 rejected jobs all got the same time to retry, they would return
-//! together, and most would be rejected again.
-//!
-//! So the client gives them times one after the other, as if they stood in a queue. This imagined
-//! queue is the *backlog*, and only the time of its end is stored. The cluster supplies three
-//! values: a base time to retry, the *spacing* between two calls, and the longest backlog.
-//!
-//! A rejected call is told the base time, plus one spacing for each call ahead of it in the
-//! backlog. For example, the base time is 1 s, the spacing is 50 ms, and 100 calls are rejected
-//! together. The first is told about 1 s. The last is told 1 s + 99 × 50 ms, which is about 6 s.
-//! For each call, the base time is multiplied by a random factor from 0.5 to 1.5.
-//!
-//! The time is only advice. A call that returns earlier is decided as usual.
+//! Gives each call that shedding rejects its own time to retry. See "Shedding" in
+//! docs/internals/mechanisms.md.
 
 use std::time::{Duration, Instant};
 
@@ -24,14 +10,12 @@ use super::view::SheddingRejection;
 /// The rejected calls whose time to retry has not come yet.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// When the next rejected call has its turn. If that is `None` or in the past, the backlog is
-    /// empty.
+    /// When the next rejected call has its turn. `None` or in the past: the backlog is empty.
     ends_at: Option<Instant>,
 }
 
 impl Backlog {
-    /// Appends a rejected call, and returns its time to retry. `advice` has the base time, the
-    /// spacing and the longest backlog.
+    /// Appends a rejected call, and returns its time to retry.
     pub(super) fn push(
         &mut self,
         advice: &SheddingRejection,
@@ -43,7 +27,6 @@ impl Backlog {
         }
         let ahead = self.ends_at.map(|end| end.saturating_duration_since(now));
         // Most rejected callers never return, so a long backlog would delay the others for nothing.
-        // A backlog that exceeds the longest one therefore begins again at 0.
         let ahead = ahead
             .filter(|ahead| *ahead <= advice.max_backlog)
             .unwrap_or_default();

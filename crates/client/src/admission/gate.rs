@@ -1,43 +1,5 @@
-//! The *gate*: all that one client knows about one circuit. It admits or rejects that circuit's
-//! calls.
-//!
-//! A gate does no I/O and has no clock. Its *owner* is the client or a simulator. The owner calls
-//! the gate's methods, and then does what the gate's [`Effects`] ask for. For example, the fifth
-//! failure in a row sets `Effects::report`, and the owner sends a report at once. This file has the
-//! gate's fields and simple questions about them. The neighbouring modules add the methods that
-//! decide and count.
-//!
-//! Terms:
-//!
-//! - A *view* is the cluster's message about one circuit. It says whether to admit calls, and when
-//!   to report them.
-//! - A *stream* is a lasting request on which a node sends each changed view at once.
-//! - A *revision* is a position in the cluster's log of events. Of two messages, the one with the
-//!   higher revision is newer.
-//! - A *registration* is the request that creates a circuit in the cluster, with the policy that
-//!   the program declares.
-//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
-//!   to the generation that has admitted it, and only calls of the current one can change the
-//!   state.
-//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
-//!   cluster's permission for one probe.
-//! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
-//!   enough to open the circuit.
-//! - The *offline breaker* is a circuit breaker in this process. It decides while the client is
-//!   *offline*, which means that it cannot reach a working cluster. It also decides during a
-//!   *suspension*, in which the cluster stops this client alone because only its calls fail.
-//! - A *ramp* admits a rising fraction of the calls after the circuit has closed.
-//! - *Shedding* is how an adaptive circuit rejects calls without opening. It admits only a fraction
-//!   of the calls, or limits how many run at a time.
-//! - A *regular* report goes to the cluster about once a second. An *early* report goes at once,
-//!   because one of its outcomes can change a decision.
-//! - A large fleet cannot report every call at once. So each client chooses some calls at random,
-//!   and reports those *sampled* calls at once. Only sampled calls then count for the rule about
-//!   consecutive failures.
-//! - The *fast path* admits and counts the calls of a healthy circuit without asking the gate. So
-//!   these calls need not take the lock that the owner keeps around the gate.
-//! - A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`,
-//!   even if it never ends.
+//! The fields of a gate, and simple questions about them. The neighbouring modules add the methods
+//! that decide and count. See "Gates and views" in docs/internals/mechanisms.md.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -92,18 +54,14 @@ pub struct Settings {
     pub acquire_timeout: Duration,
     /// The longest wait for the first view.
     pub view_timeout: Duration,
-    /// If the requests for permits get no answer for this long, the client decides about this
-    /// circuit as if it were offline.
+    /// After this time without an answer about permits, the circuit is offline.
     pub unreachable_after: Duration,
-    /// If the program cancels a call that has run for this long, the call counts as a failure.
-    /// Other cancelled calls are ignored.
+    /// A call that is cancelled after this time is a failure. Other cancelled calls are ignored.
     pub drop_limit: Option<Duration>,
-    /// Turns off two rules that depend on timing, so that a program's tests give the same results
-    /// on a busy machine. The client then does not shorten the wait of a call that has a timeout.
-    /// And it does not ignore a timeout because the call has waited long for its admission.
+    /// For programs' tests on a busy machine: a call's timeout shortens no wait, and a wait excuses
+    /// no timeout.
     pub ignores_deadlines: bool,
-    /// Whether the client runs without any cluster, as in tests. The offline breaker then makes all
-    /// decisions.
+    /// Whether the client has no cluster, so that the offline breaker makes all decisions.
     pub is_standalone: bool,
 }
 
@@ -151,11 +109,8 @@ pub(super) enum Phase {
     Unknown,
     /// The cluster does not have the circuit.
     NotRegistered,
-    /// The view says that the circuit is closed.
     Closed,
-    /// The view says that the circuit is open.
     Open,
-    /// The view says that the circuit is half-open.
     HalfOpen,
     /// The cluster is unreachable: this client decides alone.
     Offline,
@@ -169,13 +124,11 @@ pub struct Gate {
     /// The default policy of the cluster. `None`: it is not known yet.
     pub(crate) defaults: Option<Arc<EffectivePolicy>>,
     pub(super) random: SmallRng,
-    /// What the owner must do. It gathers here until the owner takes it.
     pub(super) effects: Effects,
 
     pub(super) phase: Phase,
     /// The generation of new calls. 0: the cluster has not sent one yet.
     pub(super) generation: u64,
-    /// The newest view.
     pub(super) view: CachedView,
     /// Whether a stream has sent a view of the circuit, and so keeps that view up to date.
     pub(super) is_watched: bool,
@@ -183,58 +136,38 @@ pub struct Gate {
     pub(super) first_wait: Option<Instant>,
     /// The state that calls obey: that of the view, or that of the offline breaker.
     pub(super) obeyed_state: Option<StateName>,
-    /// This client's consecutive failures, and the hold that they may have begun.
     pub(super) holds: Holds,
-    /// This client's running probes, and its requests for permits.
     pub(super) probes: Probes,
-    /// The offline breaker, and whether this client is suspended.
     pub(super) offline: Offline,
-    /// An operator's order, such as `forced_open`, from a node that is cut off from the majority.
-    /// The client obeys it only if it finds no working cluster.
     pub(super) heard_mode: HeardMode,
-    /// What the calls have shown while the offline breaker decided.
     pub(super) offline_calls: LastOfflineCalls,
-    /// A model of a breaker that knows only the calls of this process. The offline breaker can
-    /// probe earlier if that model would.
     pub(super) own: OwnBreaker,
-    /// How the program registers the circuit, and whether the cluster has answered.
     pub(crate) registration: Registration,
 
-    /// The view's instructions on when and how to report outcomes. Their flag `next_success` asks
-    /// for an early report of the next success. The gate clears the flag when that success comes.
+    /// How the view wants outcomes reported. The gate clears `next_success` at that success.
     pub(super) reporting: v1::Reporting,
     /// Whether a call has failed since the last success, in the current generation.
     pub(super) has_failed: bool,
-    /// Whether the next success ends consecutive failures, of this client or of others. Such a
-    /// success can change a decision of the cluster.
+    /// Whether the next success ends consecutive failures, of this client or of others.
     pub(super) success_matters: bool,
     /// Outcomes whose order does not matter, and that are only counted so far.
     pub(super) counted: Counted,
     /// Outcomes that wait for their report, in their order.
     pub(super) pending: PendingOutcomes,
-    /// Chooses the sampled calls.
     pub(super) sampler: Sampler,
     /// The largest fraction of its calls that this client may sample. The node sets it.
     pub(super) max_share: f64,
-    /// The failure rate of this client's own calls.
     pub(super) own_rate: OwnRate,
-    /// Counts and limits the running calls of an adaptive circuit.
     pub(super) load: LoadMeter,
-    /// Computes the `retry_after` of the calls that shedding rejects.
     pub(super) backlog: Backlog,
-    /// Computes the `retry_after` of the calls that are rejected after the circuit's time to stay
-    /// open has passed, while the fleet waits for a probe.
     pub(super) advice: Advice,
-    /// How long a consumer of a queue should pause after the last rejection. [`Gate::ready_in`]
-    /// returns the rest of that pause.
+    /// The pause of a consumer after the last rejection.
     pub(super) backoff: Option<Backoff>,
-    /// The running calls that can become slow.
     pub(super) watched_calls: WatchedCalls,
 }
 
 impl Gate {
-    /// Creates the gate of a circuit that has no view yet. Equal seeds and inputs give equal
-    /// results.
+    /// A gate without a view. Equal seeds and inputs give equal results.
     pub fn new(name: CircuitName, settings: Settings, seed: u64) -> Self {
         let mut random = SmallRng::seed_from_u64(seed);
         Self {
@@ -287,36 +220,28 @@ impl Gate {
         deadlines.into_iter().flatten().min()
     }
 
-    /// The longest interval of regular reports that the view allows. `None`: the view sets no
-    /// bound.
+    /// The longest interval of regular reports that the view allows, if it has one.
     pub fn report_interval(&self) -> Option<Duration> {
         let ms = self.reporting.every_ms;
         (ms > 0).then(|| Duration::from_millis(ms.into()))
     }
 
-    /// Names the circuit in a request for its view. The request has the *tag* of the cached view,
-    /// which is a fingerprint of its content. So the node can leave out a view that has not
-    /// changed.
+    /// Names the circuit in a request for its view, with the tag of the cached one.
     pub fn wanted(&self) -> v1::WantedCircuit {
         v1::WantedCircuit {
             name: Some((&self.name).into()),
             tag: self.view.tag.clone(),
-            // The last revision at which the client had the circuit. By it, the node can tell
-            // whether somebody has unregistered the circuit since.
+            // By it, the node can tell whether somebody has unregistered the circuit since.
             seen: self.view.state.map_or(0, |_| self.view.revision),
             register: None,
         }
     }
 
-    /// Says whether calls may take the fast path. They may while all calls pass, and none must be
-    /// timed or counted singly. The result is then the generation of new calls, and whether the
-    /// next success can change a decision.
-    ///
-    /// On the fast path, the owner [admits calls](super::Ticket::untimed) by itself. It counts the
-    /// successes that can change no decision, and [adds their number](Gate::add_successes) later.
+    /// The generation of new calls and `success_matters`, if calls may take the fast path. The
+    /// owner then [admits them](super::Ticket::untimed) and [counts successes](Gate::add_successes)
+    /// itself.
     pub(crate) fn fast_path(&self) -> Option<(u64, bool)> {
-        // Four things need each call: the age of a cancelled call, the watch for slow calls, a
-        // report after every so many calls, and the count of an adaptive circuit's running calls.
+        // These need the age or the number of each call.
         let measures_calls = self.settings.drop_limit.is_some()
             || self.watched_calls.limit.is_some()
             || self.reporting.every_calls > 0
@@ -324,13 +249,11 @@ impl Gate {
         (self.allows_all() && !measures_calls).then_some((self.generation, self.success_matters))
     }
 
-    /// Whether the circuit counts its running calls, so that the cluster can limit them. Each
-    /// running call then takes one *slot* of that limit.
+    /// Whether the circuit counts its running calls, so that the cluster can limit them.
     pub(crate) fn has_slots(&self) -> bool {
         self.reporting.load
     }
 
-    /// Returns a copy of what chooses the sampled calls, for use on the fast path.
     pub(crate) fn sampler(&self) -> Sampler {
         self.sampler
     }
@@ -366,12 +289,10 @@ impl Gate {
         }
     }
 
-    /// Whether calls wait for a view.
     pub(crate) fn awaits_view(&self) -> bool {
         self.phase == Phase::Unknown
     }
 
-    /// Whether a stream has sent a view.
     pub(crate) fn is_watched(&self) -> bool {
         self.is_watched
     }
@@ -387,19 +308,17 @@ impl Gate {
         self.phase == Phase::Closed && !self.stops_own_calls() && self.view.ramp.is_none()
     }
 
-    /// Whether a hold or a suspension stops the calls of this client.
     pub(super) fn stops_own_calls(&self) -> bool {
         self.holds.current().is_some() || self.offline.is_suspended
     }
 
-    /// The generation for a report of new calls.
     pub(super) fn reported_generation(&self) -> Option<u64> {
         reported(self.generation)
     }
 }
 
-/// Turns a generation into the form for a report. 0 means that the client had no view, and becomes
-/// `None`. The cluster counts such outcomes in its current generation.
+/// The generation for a report. `None`: the client had no view, so the cluster uses its current
+/// one.
 pub(super) fn reported(generation: u64) -> Option<u64> {
     (generation > 0).then_some(generation)
 }

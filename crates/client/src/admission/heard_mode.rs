@@ -1,34 +1,16 @@
-//! Remembers the operator's order that a client obeys when it finds no working cluster.
+//! Remembers the mode that a client obeys when it finds no working cluster.
 //!
-//! A *mode* is an operator's order for a circuit, such as `forced_open`. The client learns of it
-//! from a *view*, the message in which a node says whether to admit calls.
+//! The offline breaker obeys it, and reads it from the status that comes with the view.
 //!
-//! A node without a *quorum* is cut off from the majority of the cluster. It can be far behind, so
-//! the client does not obey its views. But a mode stays valid until it expires or the operator
-//! changes it. So even an old mode is probably right, and the client remembers it. A mode from such
-//! a node is a *heard* mode.
-//!
-//! For example, an operator forces a circuit open, and then two of three nodes fail. A process that
-//! starts now hears the mode from the third node, and rejects its calls.
-//!
-//! Each view has a *revision*, its position in the cluster's log. The view with the highest
-//! revision says which mode the circuit has, or that it has none. The client obeys a heard mode
-//! only if it finds no node with a quorum. The *cached* view is the last one from a node with a
-//! quorum.
-//!
-//! A client without a working cluster is *offline*, and decides with a circuit breaker in its
-//! process. The mode takes effect through that *offline breaker*. The breaker reads the mode from a
-//! *status*, the full description of the circuit that comes with each view.
+//! See "Heard modes" in docs/internals/mechanisms.md.
 
 use std::time::Instant;
 
 use super::gate::{Gate, Phase};
 use super::view::{CachedView, KnownStatus, View};
 
-/// The last heard mode.
 #[derive(Debug, Default)]
 pub(super) struct HeardMode {
-    /// The revision of the view from which the mode was heard.
     revision: u64,
     /// The status that has the mode. `None`: the circuit has no mode.
     status: Option<KnownStatus>,
@@ -42,9 +24,8 @@ impl Gate {
             return;
         }
         let status = status.filter(|status| status.mode_id().is_some()).map(|status| {
-            // If the client knows this mode already, it keeps the end that it has computed before.
-            // The clock of a node without a quorum can be behind, and would make the mode last too
-            // long.
+            // A known mode keeps its end, because the clock of a node without a quorum can be
+            // behind.
             let known = self
                 .newest_status()
                 .filter(|known| known.mode_id() == status.mode_id());
@@ -54,17 +35,15 @@ impl Gate {
         self.follow_mode(now);
     }
 
-    /// Handles the news that each node has failed or has answered without a quorum. If the circuit
-    /// has a mode, its calls stop waiting for a view. Otherwise they keep waiting, because an
-    /// election can still bring one.
+    /// Each node has failed or has no quorum. Calls stop waiting for a view only if the circuit has
+    /// a mode, because an election can still bring one.
     pub(crate) fn on_no_quorum(&mut self, now: Instant) {
         if self.phase == Phase::Unknown && self.newest_status().and_then(KnownStatus::mode_id).is_some() {
             self.go_offline(now);
         }
     }
 
-    /// Gives the offline breaker the mode that applies now. A heard mode applies only while the
-    /// client has no current view, or is offline.
+    /// Gives the offline breaker the mode that applies. A heard one needs the lack of a view.
     pub(super) fn follow_mode(&mut self, now: Instant) {
         let status = match self.phase {
             Phase::Unknown | Phase::Offline => self.newest_status().cloned(),
@@ -117,7 +96,6 @@ mod tests {
         }
     }
 
-    /// Lets the circuit hear the mode of this status from a node without a quorum.
     fn hear(circuit: &mut Test, status: &CircuitStatus) {
         circuit.gate.on_mode(&view(status), circuit.now);
     }
@@ -140,7 +118,6 @@ mod tests {
 
     #[test]
     fn the_highest_revision_sets_and_lifts_the_mode_and_nothing_else() {
-        // The two numbers are the generation, which counts changes of the state, and the revision.
         let mut circuit = closed(1, 5);
         circuit.gate.go_offline(circuit.now);
         hear(&mut circuit, &forced_open(4));

@@ -1,40 +1,17 @@
 //! Stops the calls of this client as soon as its own failures would open the circuit.
 //!
-//! Only the cluster opens a circuit, and the report of the failures takes a round trip. If calls
-//! fail at once, thousands of them could reach the dependency in that time. So new calls wait for
-//! the cluster's answer. This wait is a *hold*.
+//! The fake cluster has no holds, because programs' tests count calls.
 //!
-//! For example, the policy opens the circuit after five failures in a row. The fifth failure of
-//! this client begins a hold, and is reported at once. The answer comes 3 ms later and ends the
-//! hold, and the waiting calls obey the new state. If the answer takes longer than the setting
-//! `acquire_timeout` (1 s by default), the client decides as it does without a cluster.
-//!
-//! The cluster tells the client after how many failures a hold begins. There are no holds with an
-//! older cluster, or with the fake cluster for programs' tests. The tests that were written for
-//! those count calls, and a hold would change their counts.
-//!
-//! Terms:
-//!
-//! - A *run* is a sequence of consecutive failures of this client that one rule of the policy
-//!   counts.
-//! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
-//!   a class, which ignores its failures or counts them separately.
-//!
-//! A *batch* is one request that reports outcomes. It is *in flight* until the cluster answers it,
-//! and only then does the client send the next one. So an earlier batch can be in flight when a
-//! hold begins. Its answer does not end the hold. Only the answer to the batch with the hold's
-//! failures does.
+//! See "Hold" in docs/internals/mechanisms.md.
 
 use std::sync::Arc;
 use std::time::Instant;
 
 use brama_core::Name;
 
-/// The runs of one circuit, and its hold if there is one.
 #[derive(Debug, Default)]
 pub(super) struct Holds {
-    /// One run for each rule. A run is removed when a call succeeds, or when it is long enough to
-    /// begin a hold.
+    /// One for each rule. A run ends with a success, or when it begins a hold.
     runs: Vec<OwnRun>,
     current: Option<Hold>,
 }
@@ -45,12 +22,8 @@ pub(super) struct OwnRun {
     /// The name of the rule. `None`: the general rule of the policy.
     class: Option<Name>,
     failures: u32,
-    /// How many failures of the run were not *sampled*. In a large fleet, a client chooses some
-    /// calls at random, and only those sampled calls count for consecutive failures in the cluster.
-    /// If the whole run comes within a few milliseconds, the client reports the other failures as
-    /// sampled too.
+    /// The failures that were not sampled. They are reported as sampled if the run is a burst.
     pub(super) unsampled: u64,
-    /// When the first failure of the run was counted.
     pub(super) began: Instant,
 }
 
@@ -65,9 +38,8 @@ pub(super) struct Hold {
 }
 
 impl Holds {
-    /// Adds a failure to the run of its rule. If the run then has `limit` failures, this method
-    /// removes and returns it, and the caller can begin a hold. With a `limit` of 0, nothing is
-    /// counted. `class` is the name of the rule, or `None` for the general rule.
+    /// Adds a failure to the run of the rule `class`. Removes and returns the run when it has
+    /// `limit` failures. With a `limit` of 0, nothing is counted.
     pub(super) fn count_failure(
         &mut self,
         class: Option<Name>,
@@ -93,7 +65,6 @@ impl Holds {
         (runs[index].failures >= limit).then(|| runs.swap_remove(index))
     }
 
-    /// Forgets all runs, as after a success.
     pub(super) fn end_runs(&mut self) {
         self.runs.clear();
     }
@@ -102,7 +73,6 @@ impl Holds {
         self.current.as_ref()
     }
 
-    /// Begins a hold, unless there is one.
     pub(super) fn begin(&mut self, until: Instant, reason: Arc<str>) {
         self.current.get_or_insert(Hold {
             until,

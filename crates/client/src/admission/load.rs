@@ -1,29 +1,10 @@
-//! Counts and times the calls of an adaptive circuit, and obeys its limit of running calls.
+//! Counts and times the calls of an adaptive circuit, and obeys its limit.
 //!
-//! The cluster protects an overloaded dependency with a *limit* on the calls that each client runs
-//! at a time. Each running call takes one *slot* of that limit. To find the right limit, the
-//! cluster needs each client's *load*: the number of its running calls, the duration of its last
-//! success, and the timeout of its calls. The client sends its load with each report of outcomes.
+//! Measuring a call needs the circuit's lock and the clock. That cost matters only for very quick
+//! calls, whose dependency is not overloaded. So without a limit, a run of such calls takes the
+//! fast path until the next report.
 //!
-//! The limit has three fields, and a call must pass the check of each:
-//!
-//! - `share` is the probability with which a call passes. With 0.8, one call in five is rejected.
-//! - `running` is the number of slots. It can be a fraction, which the client rounds at random.
-//!   With 2.4, the client has three slots with a probability of 40 %, and otherwise two. It rounds
-//!   anew only when a call ends. So a program cannot get the third slot by repeating a rejected
-//!   call. There is always at least one slot.
-//! - `rate` is the number of calls that may begin in a second. A token bucket enforces it. A rate
-//!   of 0 allows any number.
-//!
-//! A call that never ends must not keep its slot for ever. So the client divides time into
-//! *periods*, whose length is the limit's field `max_call_ms`. A call has its slot only during the
-//! period in which it began, and during the next one. For example, with periods of 2 s, a call that
-//! hangs loses its slot after about 2 to 4 s.
-//!
-//! To *measure* a call is to count it as running and to time it. That needs the circuit's lock and
-//! the clock. This cost matters only for *quick* calls, which end within 100 µs. A dependency that
-//! answers so quickly is not overloaded. So after 256 quick calls in a row, the client may stop
-//! measuring until its next report. It never stops while a limit applies.
+//! See "Limit" in docs/internals/mechanisms.md.
 
 use std::time::{Duration, Instant};
 
@@ -39,36 +20,28 @@ const QUICK: Duration = Duration::from_micros(100);
 /// After so many quick calls in a row, calls are not measured until the next report.
 const QUICK_CALLS: u32 = 256;
 
-/// The load of one circuit in this client, and the state of the limit's checks.
 #[derive(Debug, Default)]
 pub(super) struct LoadMeter {
-    /// The running calls of this period and of the one before. The index is the period's number
-    /// modulo 2. Older calls have lost their slots.
+    /// The running calls of this period and of the one before, by the period's number modulo 2.
     running: [u32; 2],
-    /// The number of the current period.
     period: u32,
     period_began_at: Option<Instant>,
-    /// When the last call was admitted.
     began_at: Option<Instant>,
     /// The quick calls in a row since the last report, up to [`QUICK_CALLS`].
     quick: u32,
-    /// How long the last success took.
     success: Duration,
     /// The timeout of the last call whose timeout the client has known.
     time_limit: Option<Duration>,
-    /// How long the last call took that timed out. If the client knows no timeout, it reports this
-    /// duration as a guess. A success that takes longer disproves the guess, and resets it to 0.
+    /// The duration of the last timeout, as a guess for `time_limit`. A longer success refutes it.
     timed_out_after: Duration,
-    /// A random number from 0 to 1. The number of slots is the limit's `running` plus this number,
-    /// rounded down.
+    /// From 0 to 1. The slots are the limit's `running` plus this number, rounded down.
     draw: f64,
     /// The tokens in the bucket, and when they were counted. `None`: no rate applies.
     bucket: Option<(f64, Instant)>,
 }
 
 impl LoadMeter {
-    /// Whether a call passes the three checks of the limit. If it passes and a rate applies, it
-    /// takes one token.
+    /// Whether a call passes the limit's share, slots and rate. If so, it takes a token.
     pub(super) fn admits(&mut self, limit: &RunningLimit, random: &mut impl Rng, now: Instant) -> bool {
         self.advance_periods(Duration::from_millis(limit.max_call_ms), now);
         let slots = (limit.running + self.draw).floor().max(1.0);
@@ -83,8 +56,7 @@ impl LoadMeter {
         })
     }
 
-    /// Adds the tokens that the limit's rate has earned since they were last counted. The bucket
-    /// holds at most 2 tokens plus those of half a second.
+    /// Adds the tokens that the limit's rate has earned.
     pub(super) fn refill(&mut self, limit: Option<&RunningLimit>, now: Instant) {
         self.bucket = limit.filter(|limit| limit.rate > 0.0).map(|limit| {
             let (tokens, at) = self.bucket.unwrap_or((1.0, now));
@@ -93,8 +65,7 @@ impl LoadMeter {
         });
     }
 
-    /// Counts an admitted call as running. Returns the current period, which the caller must pass
-    /// to [`LoadMeter::end`].
+    /// Counts a call as running. Returns the period for [`LoadMeter::end`].
     pub(super) fn begin(&mut self, now: Instant) -> u32 {
         self.began_at = Some(now);
         self.running[self.period as usize % 2] += 1;
@@ -124,12 +95,10 @@ impl LoadMeter {
         self.timed_out_after = took;
     }
 
-    /// Remembers the timeout of a call, if it is known.
     pub(super) fn on_time_limit(&mut self, limit: Option<Duration>) {
         self.time_limit = limit.or(self.time_limit);
     }
 
-    /// Whether calls must still be measured. False after [`QUICK_CALLS`] quick calls in a row.
     pub(super) fn needs_calls(&self) -> bool {
         self.quick < QUICK_CALLS
     }
@@ -150,8 +119,7 @@ impl LoadMeter {
         self.running[0] + self.running[1]
     }
 
-    /// Begins a new period if the current one has lasted for `max_call`. If no call has begun for
-    /// that long, the calls of both periods lose their slots.
+    /// Begins a new period after `max_call`. If no call has begun for so long, both periods end.
     fn advance_periods(&mut self, max_call: Duration, now: Instant) {
         let is_over = |at| now.saturating_duration_since(at) >= max_call;
         // No timer advances the periods, so they stand still while nobody calls. Catch up here.

@@ -1,44 +1,10 @@
 //! The circuit breaker in this process, which decides while the cluster cannot.
 //!
-//! A client that cannot reach the cluster is *offline*, and must still stop calls to a dead
-//! dependency. So it runs the *offline breaker*. That breaker also decides during a
-//! [suspension](super::update), in which the cluster stops this client alone because only its calls
-//! fail.
+//! In Rust, it is the cluster's state machine, [`Machine`], with a single circuit. So it has all
+//! rules of the policy. It reaches the last known state by replaying failures and openings. The
+//! machine has a clock of its own, which advances with that of the client.
 //!
-//! The breaker is the cluster's state machine, [`Machine`], with a single circuit. So it has the
-//! same policy and the same rules. It begins in the last known state, which it reaches by replaying
-//! failures and openings. For example, five failures open the circuit, and the cluster had counted
-//! two. Then three more open the breaker. The machine has a clock of its own, which advances with
-//! the client's clock.
-//!
-//! If the cluster has not sent the circuit yet, the breaker uses the policy of the program. Options
-//! that the program does not set have the cluster's defaults.
-//!
-//! Terms:
-//!
-//! - A *view* is the cluster's message about one circuit. It says whether to admit calls, and when
-//!   to report them. It comes with a *status*, the full description of the circuit.
-//! - A *mode* is an operator's order that overrules the policy, such as `forced_open`.
-//! - A *probe* is a call that a half-open circuit admits to test the dependency. The machine gives
-//!   each probe a *permit*, with which its outcome is reported.
-//! - The *open period* is the time for which a circuit stays open before it admits a probe.
-//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
-//!   to the generation that has admitted it. Only calls of the current generation can change the
-//!   state.
-//! - The *window* of a policy is the recent calls that its rules for a rate or a number of failures
-//!   look at. It is a time, such as 10 s, or a number of calls.
-//! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
-//!   enough to open the circuit.
-//! - A *ramp* admits a rising share of the calls after the circuit has closed.
-//!
-//! A mode that the client has seen lasts until its end, also offline. During a mode, the breaker
-//! still counts outcomes, and changes its *underlying* state. Calls obey that state again after the
-//! mode.
-//!
-//! An opening is *inherited* if a view, a hold or a suspension has caused it, and not the failures
-//! that the breaker has counted. If a probe fails after such an opening, the next open period can
-//! be shorter than the policy says. The reason is that a breaker with only this client's calls
-//! might probe sooner.
+//! See "Offline breaker" in docs/internals/mechanisms.md.
 
 pub(super) mod policy;
 
@@ -66,10 +32,9 @@ use super::view::{CachedView, FORCED_OPEN, KnownStatus, ModeId, Ramp, underlying
 
 /// The Raft term of all commands. The machine needs one, and here it never changes.
 const TERM: u64 = 1;
-/// The most openings in a row that a new breaker replays. They matter if the policy makes the open
-/// period longer with each opening. After this many, the period hardly grows any more.
+/// The most openings in a row that are replayed. After them, the open period hardly grows.
 const MAX_OPENINGS: u32 = 16;
-/// The machine's limits: one circuit, and few events, because the breaker reads no events.
+/// One circuit, and few events, because the breaker reads none.
 const LIMITS: Limits = Limits {
     max_circuits: 1,
     max_sessions: 0,
@@ -77,28 +42,18 @@ const LIMITS: Limits = Limits {
     max_event_bytes: 64 * 1024,
 };
 
-/// The offline breaker, and why it decides.
 #[derive(Debug, Default)]
 pub(super) struct Offline {
-    /// The breaker exists only while it decides:
-    ///
-    /// - while the client is offline, from the first call on;
-    /// - after a hold has got no answer in time;
-    /// - during a suspension;
-    /// - while the cluster answers no request for a probe.
+    /// It exists only while it decides.
     breaker: Option<Box<OfflineBreaker>>,
-    /// Incremented for each breaker, so that an outcome is reported only to the one that admitted
-    /// its call.
+    /// Rises with each breaker, so that only the one that has admitted a call counts its outcome.
     pub(super) number: u64,
-    /// Whether this client is suspended. The breaker then decides although the cluster is
-    /// reachable.
+    /// The breaker then decides although the cluster is reachable.
     pub(super) is_suspended: bool,
-    /// The position of this client's last suspension in the cluster's log. By it, the client obeys
-    /// each suspension only once.
+    /// The revision of the last suspension, so that each one is obeyed once.
     pub(super) suspended_at: u64,
 }
 
-/// A breaker of one circuit.
 #[derive(Debug)]
 pub(super) struct OfflineBreaker {
     machine: Machine,
@@ -111,18 +66,15 @@ pub(super) struct OfflineBreaker {
     start_time: ClusterTime,
     /// The underlying state. During a mode, calls do not obey it.
     underlying: StateName,
-    /// Whether a mode applies.
     pub(super) has_mode: bool,
     /// The last mode that the breaker was given. That mode may have ended.
     mode_id: Option<ModeId>,
     /// Whether a view, a hold or a suspension has opened the breaker, and it has not closed since.
     is_inherited: bool,
-    /// Set while the circuit is closed and has no mode. Calls are then admitted from this copy,
-    /// without asking the machine.
+    /// Set while the circuit is closed and has no mode, so that calls need not ask the machine.
     closed: Option<Closed>,
 }
 
-/// A copy of what a closed circuit needs to admit calls.
 #[derive(Debug)]
 struct Closed {
     generation: u64,
@@ -133,7 +85,6 @@ struct Closed {
     due_at: Option<ClusterTime>,
 }
 
-/// How an outcome changed the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Transition {
     None,
@@ -165,9 +116,8 @@ impl Offline {
 }
 
 impl OfflineBreaker {
-    /// Creates a breaker in the state that `view` has. `own` is the program's policy, and
-    /// `defaults` fills its unset options. Without `own`, the breaker uses the policy in `view`, or
-    /// only `defaults` if the view has none.
+    /// A breaker in the state of `view`. Its policy is `own` with `defaults`, or else that of
+    /// `view`, or else `defaults` alone.
     pub(super) fn new(
         name: &CircuitName,
         view: &CachedView,
@@ -195,23 +145,18 @@ impl OfflineBreaker {
             is_inherited: false,
             closed: None,
         };
-        // `Bootstrap` is the first command of a new cluster, and gives the machine its settings.
         breaker.apply(Command::Bootstrap(Box::new(Bootstrap {
             defaults: inherited.map(as_defaults).unwrap_or_default(),
             limits: LIMITS,
-            // The machine has a timer that removes idle circuits, and the breaker never fires it.
-            // Once due, it would stay the next timer, and hide the others. So it is set as late as
-            // possible.
+            // The breaker never fires the cleanup. Once due, that timer would hide the others.
             global_defaults: GlobalOptions {
                 inactive_threshold_ms: Some(MAX_INACTIVE_THRESHOLD_MS),
                 ..GlobalOptions::default()
             },
-            // The version of the rules. No other node has to agree, so it is the newest.
             feature_level: FeatureLevel::NEWEST,
             ..Bootstrap::default()
         })));
-        // The failures that `restore` replays happened earlier, so they must not count in the
-        // window. The rules that use the window are therefore off during the replay.
+        // The replayed failures are old, so the rules that use the window are off meanwhile.
         breaker.set_policy(&Policy {
             failure_rate_threshold: Some(0.0),
             failure_count_threshold: Some(0),
@@ -229,14 +174,11 @@ impl OfflineBreaker {
 
     /// Replaces the options that the program sets. The state stays.
     pub(super) fn set_policy(&mut self, policy: &Policy) {
-        // A policy can demand failures from several clients, which one process could never have.
-        // `for_one_reporter` lowers that number to 1.
         let (register, without_options) = (
             self.register(for_one_reporter(policy)),
             self.register(for_one_reporter(&Policy::default())),
         );
-        // The machine refuses options that conflict with the defaults, as the cluster does. If it
-        // has no circuit yet, register one with the defaults alone.
+        // The machine refuses options that conflict with the defaults. It still needs a circuit.
         if self.apply(register).is_none() && self.machine.status(&self.name).is_none() {
             self.apply(without_options);
         }
@@ -250,7 +192,7 @@ impl OfflineBreaker {
             .map(drop)
     }
 
-    /// The breaker's own status, with the circuit's *condition*, such as `failing` or `down`.
+    /// The breaker's own status, with the circuit's condition.
     pub(super) fn status(&mut self) -> Option<CircuitStatus> {
         if self.fire_timers() {
             self.update_closed();
@@ -263,7 +205,6 @@ impl OfflineBreaker {
         Some(status)
     }
 
-    /// The command that creates the machine's circuit with this policy, or updates it.
     fn register(&self, policy: Policy) -> Command {
         Command::Register(Box::new(Register {
             registrant: Default::default(),
@@ -277,10 +218,8 @@ impl OfflineBreaker {
         }))
     }
 
-    /// Replaces the breaker's mode by that in `status`. Returns whether the mode has changed.
-    ///
-    /// When a mode with an end expires, the mode that it has replaced applies again. So those
-    /// earlier modes are set first.
+    /// Takes the mode of `status`, and returns whether it is another. The modes that it has
+    /// replaced are set first, because they apply again when it expires.
     pub(super) fn follow_mode(&mut self, status: Option<&KnownStatus>) -> bool {
         let id = status.and_then(KnownStatus::mode_id);
         if std::mem::replace(&mut self.mode_id, id) == id {
@@ -301,7 +240,6 @@ impl OfflineBreaker {
         true
     }
 
-    /// Sets a mode of the cluster, unless it has ended.
     fn set_mode(&mut self, mode: Mode, ends_at: Option<Instant>, reason: Option<Arc<str>>) {
         let left = ends_at.map(|at| at.saturating_duration_since(self.now));
         if left.is_some_and(|left| left.is_zero()) {
@@ -321,8 +259,7 @@ impl OfflineBreaker {
         self.update_closed();
     }
 
-    /// Brings the new machine into the circuit's underlying state, by replaying the failures and
-    /// openings that led to it.
+    /// Replays the failures and openings that have led to the circuit's underlying state.
     fn restore(&mut self, status: &KnownStatus, view: &CachedView) {
         let circuit = &status.circuit;
         let state = circuit.underlying_state();
@@ -336,9 +273,7 @@ impl OfflineBreaker {
         let policy = self.machine.status(&self.name).map(|circuit| circuit.policy);
         if state == StateName::Closed
             && let Some(policy) = policy
-            // The status has one count of failures, and does not say of which kinds they were. So
-            // they are replayed only if no class of failures, such as `timeout`, has a count of its
-            // own.
+            // The status does not say of which classes its failures were.
             && !policy.classes.values().any(|rule| *rule != ClassRule::Ignored)
             && !view.rules.classes.values().any(|rule| rule.implied)
         {
@@ -352,8 +287,7 @@ impl OfflineBreaker {
             StateName::HalfOpen => circuit.openings_in_a_row.max(1),
             StateName::Closed => 0,
         };
-        // Replay each finished opening with an open period of 1 ms, and move the clock past it. The
-        // machine is then half-open, and has counted the openings in a row.
+        // Each finished opening lasts for 1 ms, and the clock moves past it.
         for _ in 0..openings.min(MAX_OPENINGS) {
             self.open(Some(Expiry::Ms(1)), reason.clone());
             self.start_time = self.start_time.plus_ms(1);
@@ -367,8 +301,7 @@ impl OfflineBreaker {
         }
     }
 
-    /// Opens the circuit for a suspension or a hold. It stays open until `ends_at`, or without that
-    /// for the policy's open period.
+    /// Opens the circuit for a suspension or a hold: until `ends_at`, or for the open period.
     pub(super) fn suspend(&mut self, ends_at: Option<Instant>, reason: Arc<str>) {
         match ends_at {
             Some(at) => self.open_for(at.saturating_duration_since(self.now), Some(reason)),
@@ -378,8 +311,7 @@ impl OfflineBreaker {
         self.update_closed();
     }
 
-    /// Shortens the open period that has just begun, if the opening is inherited. `pause` gets the
-    /// length of the period, and returns the new length. The period never gets longer.
+    /// Shortens an inherited open period that has just begun. `pause` maps its length to a new one.
     pub(super) fn shorten(&mut self, pause: impl FnOnce(Duration) -> Duration) {
         if self.is_inherited
             && !self.has_mode
@@ -394,8 +326,7 @@ impl OfflineBreaker {
         }
     }
 
-    /// The state that a call would find now, with its time to retry. `None`: the circuit is closed,
-    /// and has no mode.
+    /// What a call would find now. `None`: the circuit is closed, and has no mode.
     pub(super) fn unless_closed(&mut self) -> Option<Availability> {
         let now = self.catch_up();
         match self.closed {
@@ -461,14 +392,12 @@ impl OfflineBreaker {
         }
     }
 
-    /// The state that calls obey.
     pub(super) fn state(&self) -> StateName {
         self.machine
             .available(&self.name, self.time())
             .map_or(StateName::Closed, |circuit| circuit.state)
     }
 
-    /// Whether no call would be rejected now.
     pub(super) fn admits_all(&self) -> bool {
         match &self.closed {
             // Even the highest random number must pass the ramp.
@@ -477,20 +406,17 @@ impl OfflineBreaker {
         }
     }
 
-    /// Whether the underlying state is closed. Only then does the breaker count the failures of
-    /// ordinary calls.
+    /// Whether the underlying state is closed.
     pub(super) fn is_closed(&self) -> bool {
         self.underlying == StateName::Closed
     }
 
-    /// The `slow_call_duration` in effect.
     pub(super) fn slow_call_duration(&self) -> Option<Duration> {
         let policy = self.machine.status(&self.name)?.policy;
         let ms = policy.slow_call_duration_ms;
         (ms > 0).then(|| Duration::from_millis(ms))
     }
 
-    /// Copies the machine's state into the fields that cache it.
     fn update_closed(&mut self) {
         let status = self.machine.status(&self.name);
         self.underlying = status
@@ -502,7 +428,6 @@ impl OfflineBreaker {
         self.closed = closed.map(|circuit| Closed {
             generation: circuit.generation,
             due_at: self.machine.next_due(),
-            // A success matters if it ends failures in a row, or if a rule counts successes.
             skips_successes: !relevance::success_matters(circuit.failure_count)
                 && !counts_successes(&circuit.policy),
             ramp: Ramp::of(&circuit),
@@ -530,8 +455,7 @@ impl OfflineBreaker {
         let ms = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
         self.open(Some(Expiry::Ms(ms.max(1))), reason);
         if ms == 0 {
-            // The machine's shortest open period is 1 ms. Move its clock past that, so that the
-            // next call is not rejected.
+            // The machine's shortest open period is 1 ms, which must not reject the next call.
             self.start_time = self.start_time.plus_ms(1);
         }
     }
@@ -550,9 +474,8 @@ impl OfflineBreaker {
     fn fire_timers(&mut self) -> bool {
         // Applying a timer may set another one. Three rounds are enough.
         for round in 0..3 {
-            // When a rule is met, the machine can wait a moment before it opens the circuit. Fire
-            // that timer at the time for which it was set, even if this call is much later. The
-            // open period then counts from that time.
+            // The machine can delay an opening. That timer fires at its own time, however late this
+            // call is, so that the open period counts from then.
             let now = self.time();
             let deadline = self.machine.next_due().filter(|_| round == 0 && self.is_closed());
             let time = deadline
@@ -593,8 +516,7 @@ impl OfflineBreaker {
 }
 
 impl Closed {
-    /// Admits a call unless the ramp rejects it. `draw` is a random number from 0 to less than 1,
-    /// and the call passes if it is below the ramp's current share.
+    /// Admits a call unless the ramp rejects it; see [`Ramp::reject`].
     fn admit(&self, draw: f64, now: ClusterTime) -> Admission {
         let rejection = self.ramp.and_then(|ramp| ramp.reject(draw, now, self.generation));
         rejection.unwrap_or(Admission {

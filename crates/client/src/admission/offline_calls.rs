@@ -1,24 +1,5 @@
-//! Tells the cluster what the calls have shown while the client decided alone.
-//!
-//! While a client cannot reach the cluster, it is *offline*, and a breaker in its process decides.
-//! That *offline breaker* tests the dependency with its own *probes*. These calls have no
-//! permission from the cluster, so their ordinary report cannot close the cluster's circuit. If no
-//! further call came, the circuit would stay down although this client has seen the recovery.
-//!
-//! So the client remembers when its last successful probe began, when its last failure ended, and
-//! how many calls have succeeded since. If the cluster returns and its circuit is still open or
-//! half-open, the client adds one extra entry, an *item*, to its next report. For example, the item
-//! says: a probe that began 4.2 s ago has succeeded, the last failure was 9.1 s ago, and 17 calls
-//! have succeeded. The cluster judges whether that closes the circuit.
-//!
-//! Terms:
-//!
-//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
-//!   to the generation that has admitted it, and only calls of the current one can change the
-//!   state.
-//! - A *mode* is an operator's order that overrules the policy, such as `forced_open`.
-//! - A *suspension* is the cluster's order that this client alone stops calling, because only its
-//!   calls fail.
+//! Tells the cluster what the calls have shown while the client decided alone. See "Offline probes"
+//! in docs/internals/mechanisms.md.
 
 use std::time::Instant;
 
@@ -37,10 +18,8 @@ use super::ticket::{HeldPermit, Ticket};
 pub(super) struct LastOfflineCalls {
     /// When the last successful probe of the offline breaker began.
     probe_began: Option<Instant>,
-    /// When the last failure ended.
     failure_ended: Option<Instant>,
-    /// The successes since the first successful probe, including that probe. A failure resets the
-    /// count.
+    /// The successes from the first successful probe on. A failure resets the count.
     successes: u32,
     /// The generation for the item, while the item waits for a report.
     due: Option<u64>,
@@ -57,8 +36,8 @@ impl Gate {
         let counts = is_offline && !self.offline.is_suspended && !has_mode;
         let last = &mut self.offline_calls;
         if kind == Kind::Failure || (kind == Kind::Slow && call.is_probe()) {
-            // If the item is going to state a successful probe, it must also state each later
-            // failure. That includes a failure that ends after the cluster has returned.
+            // An item that states a successful probe must state each later failure, also one that
+            // ends after the cluster has returned.
             if counts || last.probe_began.is_some() {
                 (last.failure_ended, last.successes) = (Some(now), 0);
             }
@@ -70,8 +49,7 @@ impl Gate {
         }
     }
 
-    /// Handles the return of the cluster. The item becomes due if the circuit is open or half-open
-    /// without a mode. Otherwise the cluster does not need it, and the calls are forgotten.
+    /// The cluster is back. It needs the item only if its circuit is not closed and has no mode.
     pub(super) fn end_offline_calls(&mut self) {
         let last = &mut self.offline_calls;
         if !matches!(self.phase, Phase::Open | Phase::HalfOpen) || self.view.has_mode {
@@ -121,8 +99,7 @@ mod tests {
         circuit
     }
 
-    /// For each extra item in the next report: its generation, the age of the probe, and the age of
-    /// the failure.
+    /// The generation, the probe's age and the failure's age of each extra item in the next report.
     fn reported(circuit: &mut Test) -> Vec<[Option<u64>; 3]> {
         let items = circuit.take_items().into_iter().filter_map(|item| {
             let calls = item.details?.offline?;

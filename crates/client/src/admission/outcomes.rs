@@ -1,32 +1,5 @@
-//! The outcomes of one circuit that wait for their report, in their order.
-//!
-//! A client does not report each call. It sums calls up in *items*, the entries of a report. For
-//! example, 1,000 successes and then 2 timeouts are one item. A new item begins where the cluster
-//! must tell outcomes apart: for another generation, for a probe, and for a failure that another
-//! rule of the policy counts.
-//!
-//! While the cluster is unreachable, the client is *offline*, and items pile up. Their failures
-//! must not open the circuit long after they happened. So old items become *stale*: they get
-//! generation 0. The cluster adds such items only to its statistics, the *totals*.
-//!
-//! Terms:
-//!
-//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
-//!   to the generation that has admitted it, and only calls of the current one can change the
-//!   state.
-//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
-//!   cluster's permission for one probe.
-//! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
-//!   a class, which ignores its failures or counts them separately.
-//! - The *facts* of a failure are what the client has read from its error, such as a status or a
-//!   code. The cluster uses them to tell a wrong request, such as a 404, from an outage.
-//! - A large fleet cannot report every call at once. So each client chooses some calls at random,
-//!   and reports those *sampled* calls at once. Only sampled calls then count for the rule about
-//!   consecutive failures.
-//! - The *window* of a policy is the recent calls that its rules for a rate or a number of failures
-//!   look at. It is a time, such as 10 s, or a number of calls.
-//! - A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`,
-//!   even if it never ends.
+//! The outcomes of one circuit that wait for their report, in their order. See "Items" in
+//! docs/internals/mechanisms.md.
 
 pub(crate) mod item_details;
 pub(super) mod pending_item;
@@ -45,42 +18,33 @@ use super::outcomes::pending_item::PendingItem;
 use super::outcomes::recorded::Outcomes;
 use super::recorder::rate_sample::UnreportedCalls;
 
-/// The most items that one circuit may have waiting. Further outcomes are dropped. A generation
-/// usually needs one item, and each probe needs one. So this is enough for about a hundred changes
-/// of the state without contact to the cluster.
+/// Further outcomes are dropped. This is enough for about a hundred changes of the state.
 const MAX_ITEMS: usize = 128;
-/// Once this many items wait, failures with different rules share an item, so that none is dropped.
-/// The cluster then counts them by the policy's general rule, and not by the rules of their
-/// classes.
+/// With so many items, failures of different rules share one, so that none is dropped. The cluster
+/// then counts them by the general rule.
 const MAX_SEPARATE: usize = 64;
 /// No circuit has this generation: the cluster adds its outcomes to the totals only.
 pub(super) const STALE_GENERATION: u64 = 0;
 
-/// The items that wait.
 #[derive(Debug, Default)]
 pub(super) struct PendingOutcomes {
     pub(super) items: VecDeque<PendingItem>,
     /// The rule for the last failure in the last item.
     last_rule: Option<FailureRule>,
-    /// The calls since the last regular report, which goes out about once a second. The next
-    /// regular report states them all, and the cluster computes its rates from them. A slow call
-    /// counts here when it becomes slow.
+    /// The calls since the last regular report, for rates. A slow call counts when it becomes slow.
     pub(super) unreported_calls: UnreportedCalls,
     /// The same calls as in `unreported_calls`, but a slow call counts here when it ends.
     pub(super) unreported_results: UnreportedCalls,
-    /// Whether the cluster wants the order of the successes and failures within an item. It needs
-    /// that for a window of the last N calls.
+    /// Whether the cluster needs the order within an item, for a window of calls.
     pub(super) keeps_order: bool,
-    /// When the current window began, while the client is offline. At its end, the waiting items
-    /// become stale.
+    /// When the current window began, while the client is offline.
     window_began: Option<Instant>,
 }
 
 impl PendingOutcomes {
     /// Marks calls as sampled after they were appended as not sampled.
     pub(super) fn mark_sampled(&mut self, generation: Option<u64>, calls: &Summary) {
-        // The item with these calls may have been sent already. Appending an empty outcome ensures
-        // that the last item has this generation, and can take the mark.
+        // Their item may have been sent. An empty outcome ensures a last one of this generation.
         let none = Outcomes {
             is_unsampled: true,
             ..Outcomes::default()
@@ -92,8 +56,8 @@ impl PendingOutcomes {
         }
     }
 
-    /// Appends outcomes of calls without a permit of the cluster. `rule` is the rule that counts
-    /// their failures, or `None` if there is no failure.
+    /// Appends outcomes of calls without a permit. `rule`: that of their failures, if they have
+    /// any.
     pub(super) fn append(
         &mut self,
         generation: Option<u64>,
@@ -101,9 +65,8 @@ impl PendingOutcomes {
         rule: Option<FailureRule>,
         effects: &mut Effects,
     ) {
-        // The cluster finds a failure's rule by the name of its class, and an item has room for
-        // only a few names. A rule for a range such as `5xx` can cover more classes than that. A
-        // failure whose name does not fit needs a new item.
+        // The cluster finds the rule by the name of the class. A range such as `5xx` can have more
+        // classes than an item can name.
         let loses_rule = matches!(rule, Some(FailureRule::Class(_) | FailureRule::Ignored))
             && (self.items.back()).is_some_and(|last| !last.can_name(outcomes.class.as_ref()));
         // An item also has room for only a few different sets of facts.
@@ -117,9 +80,7 @@ impl PendingOutcomes {
             }
             _ => false,
         };
-        // The outcomes join the last item if they can. They cannot if that item is a probe's, has
-        // another generation, or is full. Nor can they if it already states its calls for the rates
-        // (`has_sample`), because it is then ready to be sent.
+        // An item with a sample is ready to be sent.
         if !is_separate
             && let Some(last) = self.items.back_mut()
             && last.permit.is_none()
@@ -127,8 +88,7 @@ impl PendingOutcomes {
             && !last.has_sample()
             && last.has_room(&outcomes.summary)
         {
-            // `effects` has the client's metrics. A slow call was counted there when it became
-            // slow.
+            // A slow call was counted when it became slow.
             if !outcomes.ends_slow_call {
                 effects.outcomes += outcomes.summary.calls();
             }
@@ -140,7 +100,6 @@ impl PendingOutcomes {
         self.push(PendingItem::new(generation, None, outcomes), effects);
     }
 
-    /// Appends the outcome of a call with a permit of the cluster.
     pub(super) fn append_probe(
         &mut self,
         generation: Option<u64>,
@@ -161,18 +120,16 @@ impl PendingOutcomes {
         }
     }
 
-    /// Makes the waiting outcomes stale, so that they cannot open the circuit. The client does this
-    /// when they are too old, or when the dependency has recovered since. Probes keep their
-    /// generation, so that the cluster takes their permits back.
+    /// Keeps the waiting outcomes from opening the circuit. Probes keep their generation, so that
+    /// the cluster takes their permits back.
     pub(super) fn mark_stale(&mut self) {
         for item in self.items.iter_mut().filter(|item| item.permit.is_none()) {
             item.generation = Some(STALE_GENERATION);
         }
     }
 
-    /// Makes the waiting outcomes stale each time that a whole window has passed while the client
-    /// is offline. The cluster counts outcomes at the time of their report. So without this, the
-    /// scattered failures of ten minutes would open the circuit together.
+    /// Makes the outcomes stale after each window that passes offline. The cluster counts outcomes
+    /// at their report, so the scattered failures of ten minutes would open the circuit together.
     pub(super) fn end_window(&mut self, policy: &EffectivePolicy, now: Instant) {
         // Only the rules for a number of failures and for a rate have a window.
         if policy.failure_count_threshold == 0 && !relevance::has_rate_rules(policy) {
@@ -235,7 +192,6 @@ mod tests {
     use crate::admission::tests::{start, status, view};
     use crate::admission::view::CachedView;
 
-    /// The waiting outcomes of one circuit, and the policy that gives each failure its rule.
     struct Test {
         pending: PendingOutcomes,
         policy: EffectivePolicy,
@@ -258,8 +214,6 @@ mod tests {
         }
 
         fn add(&mut self, outcomes: Outcomes) {
-            // Find the failure's rule as the client does, from the cluster's message for this
-            // policy.
             let mut status = status(StateName::Closed, 1, 1);
             status.policy = self.policy.clone();
             let view = view(&status);
@@ -302,8 +256,6 @@ mod tests {
             test.fail(class);
             test.add(Outcome::Success.into());
         }
-        // "timeout" and "reset" each have a count of their own. A 503 and the two failures without
-        // a class have the general rule. 404 and 409 are both ignored.
         let expected = [
             named(["timeout"], 2),
             named(["reset"], 1),
@@ -335,8 +287,6 @@ mod tests {
     #[test]
     fn a_failure_that_asks_to_wait_ends_its_item_if_the_policy_honors_that() {
         for (honors, items) in [(false, 1), (true, 3)] {
-            // With `honor_retry_after`, the plain failure and each "busy" begin an item of their
-            // own.
             let mut test = Test::new();
             test.policy.honor_retry_after = honors;
             test.fail("");
@@ -371,8 +321,7 @@ mod tests {
         assert_eq!((items.len(), items[0].0.len(), items[0].1), (1, MAX_CLASSES, 20));
     }
 
-    /// Adds one failure for each of these classes, and lets a whole window pass after each. Returns
-    /// the stale items that result.
+    /// The stale items after one failure of each class, a whole window apart.
     fn old_items(classes: impl Iterator<Item = String>) -> Vec<ReportItem> {
         let mut test = Test::new();
         test.policy.failure_count_threshold = 50;

@@ -1,35 +1,5 @@
-//! Shortens the time for which the offline breaker stays open after a failed probe.
-//!
-//! The *offline breaker* is a circuit breaker that decides in this process while the cluster
-//! cannot. A *probe* is a call that it admits to test the dependency. After a failed probe, a
-//! breaker usually stays open for a whole *open period*, such as 60 s.
-//!
-//! The offline breaker often begins open because the cluster had opened the circuit, perhaps for
-//! the failures of other clients. Such an opening is *inherited*. A whole open period can then be
-//! far too long. A breaker that knew only this client's calls might still be closed, or about to
-//! probe.
-//!
-//! So the client keeps a model of such a breaker, the *own breaker*. The model admits and rejects
-//! nothing. It counts the calls since the last success, and assumes that the rejected ones would
-//! have failed too. After an inherited opening, the *pause* from a failed probe to the next probe
-//! follows these rules:
-//!
-//! - If too few calls of this client have really failed to open a breaker, the pause is 5 s.
-//! - Otherwise the pause lasts until the model would probe, but at least 5 s.
-//! - The pause is never longer than one open period.
-//!
-//! For example, five failures open a circuit for 60 s. The dependency dies at 0 s, and the client
-//! calls once a second. The inherited opening ends at 55 s, so the first probe is at that time.
-//!
-//! - Suppose that the client had five failures at 0 s. The model opened then, and probes every
-//!   60 s. So the next probes are at 60, 120 and 180 s.
-//! - Suppose that the client had no failure. It pauses for only 5 s, so it probes at 60, 65, 70 and
-//!   75 s. With the probe at 55 s, five calls have now really failed, and the client follows the
-//!   model. The model opened with the fifth rejected call, at 4 s, and probes every 60 s from then
-//!   on. So the next probes are at 4 + 120 = 124 s and at 184 s.
-//!
-//! The methods get `rules` from the cluster. They say how many failures open a breaker, and for how
-//! long.
+//! Shortens the offline breaker's open period after a failed probe. See "Own breaker" in
+//! docs/internals/mechanisms.md.
 
 use std::time::{Duration, Instant};
 
@@ -40,8 +10,7 @@ use super::view::after_ms;
 /// The shortest pause after a failed probe, unless the open period is even shorter.
 const SHORT_PAUSE: Duration = Duration::from_secs(5);
 
-/// The model. The default is a closed breaker, and a success resets the model to it. While the
-/// cluster has sent no rules, nothing counts.
+/// The default is a closed breaker. Nothing counts while the cluster has sent no rules.
 #[derive(Debug, Default)]
 pub(super) struct OwnBreaker {
     /// The calls since the last success that the model would have admitted.
@@ -50,8 +19,7 @@ pub(super) struct OwnBreaker {
     failures: u32,
     /// When the model admits its next call. `None`: it is closed, or its opening has no end.
     probe_at: Option<Instant>,
-    /// When `attempts` is reset to 0. This is used only if the policy has a failure rate and no
-    /// rule for consecutive failures. A rate counts only the calls of a recent time, its *window*.
+    /// When `attempts` begins again, if only a failure rate opens the circuit.
     window_until: Option<Instant>,
 }
 
@@ -64,20 +32,14 @@ impl OwnBreaker {
         self.add(1, 0, rules, now);
     }
 
-    /// Counts as many failures as open the model. The client does this when its own failures have
-    /// stopped its calls. That happens when they are enough to open the circuit, and when the
-    /// cluster suspends this client because only its calls fail.
+    /// Opens the model, because this client's failures have caused a hold or a suspension.
     pub(super) fn open(&mut self, rules: Option<OfflineRules>, now: Instant) {
         let limit = rules.map_or(0, limit);
         self.add(limit, limit, rules, now);
     }
 
-    /// Returns the pause after a probe that has failed now. `period` is the open period that the
-    /// offline breaker has chosen.
-    ///
-    /// `period` can be longer than the open period in `rules`, because a policy can lengthen it
-    /// with each opening or at random. The time until the model's probe is then extended by the
-    /// difference.
+    /// The pause after a probe that has failed now. `period` is the offline breaker's open period.
+    /// If the policy has lengthened that, the model's probe is later by as much.
     pub(super) fn pause(&self, period: Duration, rules: OfflineRules, now: Instant) -> Duration {
         let growth = period.saturating_sub(Duration::from_millis(rules.open_ms.unwrap_or(0)));
         let probe_at = self.probe_at.filter(|_| self.failures >= limit(rules));
@@ -92,8 +54,7 @@ impl OwnBreaker {
         if Some(now) < self.probe_at {
             return;
         }
-        // Only a failure rate opens this circuit. A rate needs enough calls within one window, so
-        // the count begins again with each window. Rare calls then never open the model.
+        // A rate needs enough calls within one window, so rare calls never open the model.
         if rules.failures == 0 && self.attempts < limit(rules) && Some(now) >= self.window_until {
             (self.attempts, self.window_until) = (0, after_ms(Some(rules.window_ms), now));
         }
@@ -120,9 +81,9 @@ mod tests {
 
     use crate::admission::tests::{TIME, Test, closed, status};
 
-    /// Returns the seconds at which the client probes a dependency that dies at 0 s. The client has
-    /// `failures` failed calls at 0 s, and then tries a call every `gap` seconds. The cluster opens
-    /// the circuit until 55 s, and becomes unreachable right after that.
+    /// The seconds at which the client probes a dependency that dies at 0 s. It has `failures`
+    /// then, and calls every `gap` seconds. The cluster opens the circuit until 55 s, and goes
+    /// away.
     fn probes(policy: EffectivePolicy, failures: u32, gap: usize) -> Vec<usize> {
         let mut circuit = closed(1, 1);
         (0..failures).for_each(|_| circuit.call(Outcome::Failure));
@@ -155,8 +116,8 @@ mod tests {
             window: brama_core::policy::Window::Ms(10_000),
             ..usual()
         };
-        // With a call every 10 s, a window never has 5 calls. So the model stays closed, and all 14
-        // calls from 60 to 190 s are probes.
+        // A window never has 5 calls, so the model stays closed, and all calls from 60 s are
+        // probes.
         assert_eq!(probes(rate, 0, 10).len(), 14);
     }
 

@@ -1,16 +1,9 @@
-//! Decides when a client sends its next *batch*, a request with the outcomes of calls.
+//! Decides when a client sends its next batch.
 //!
-//! A request for each call would overload the cluster. So most outcomes wait for a *regular*
-//! report, by default every 0.75 to 1 s. An outcome that can change a decision, such as a failure,
-//! begins an *early* report. Early reports are limited too. If calls fail all the time, a *burst*
-//! of 8 early reports goes without a pause, and then one goes every 15 ms. A client sends a batch
-//! only after the cluster has answered the previous one.
+//! A view can ask for a `short` interval for its circuit. `pace` is the longer interval that the
+//! node of a large fleet asks for, or 0.
 //!
-//! The cluster can change the regular interval in two ways:
-//!
-//! - Its message about a circuit, the *view*, can ask for a *short* interval for that circuit.
-//! - In a large fleet, a node asks all its clients for a longer interval. That interval is the
-//!   parameter `pace` here, and is 0 if the node asks for none.
+//! See "When to report" in docs/internals/mechanisms.md.
 
 use std::time::{Duration, Instant};
 
@@ -18,9 +11,8 @@ use brama_core::command::ReportItem;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-/// The shortest average time between early reports. Without it, a program with constant failures
-/// would send one in each round trip. That is wasteful, because a batch with one outcome costs the
-/// cluster about as much as a batch with many.
+/// The shortest average time between early reports. A batch with one outcome costs the cluster
+/// about as much as one with many.
 const EARLY_INTERVAL: Duration = Duration::from_millis(15);
 /// This many early reports may begin without a pause, so that rare outcomes are reported at once.
 const BURST: u32 = 8;
@@ -28,8 +20,7 @@ const BURST: u32 = 8;
 /// How soon the cluster needs an outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
-    /// The client sends the outcome at once. The node of a large fleet may hold it for a moment, to
-    /// write it together with other reports.
+    /// The client sends it at once, but a busy node may delay it, to share a write.
     Early,
     /// Neither the client nor the node may delay the outcome.
     AtOnce,
@@ -49,18 +40,13 @@ pub enum Due {
 /// The times of the reports of one client.
 #[derive(Debug)]
 pub struct ReportSchedule {
-    /// The interval that the program has chosen.
     own_interval: Duration,
     random: SmallRng,
     /// When the next regular report of all circuits is due. `None`: the time is not chosen yet.
     all_at: Option<Instant>,
-    /// Whether the client has sent a regular report. The first one comes after a random 0 to 100 %
-    /// of the interval, and later ones after 75 to 100 %.
     has_reported: bool,
-    /// When the next report of the circuits with a short interval is due.
     short_at: Option<Instant>,
-    /// When the next early report would begin if all were [`EARLY_INTERVAL`] apart. A report may
-    /// begin up to `BURST - 1` of those intervals before this time, which allows the burst.
+    /// When the next early report would begin if all were [`EARLY_INTERVAL`] apart.
     early_at: Option<Instant>,
 }
 
@@ -71,8 +57,7 @@ impl Urgency {
     }
 }
 
-/// Whether a batch asks for the views of its circuits in the response. Views cost the node time. So
-/// a batch asks for none if the node may delay it (`can_wait`) and it has no failure. Such a batch
+/// Whether a batch asks for views, which cost the node time. One that can wait and has no failure
 /// changes no view.
 pub fn needs_views<'a>(can_wait: bool, mut items: impl Iterator<Item = &'a ReportItem>) -> bool {
     !can_wait || items.any(|item| item.summary.failures > 0)
@@ -91,16 +76,13 @@ impl ReportSchedule {
         }
     }
 
-    /// The interval of regular reports: that of the program, or the node's `pace` if that is
-    /// longer.
+    /// The interval of regular reports.
     pub fn interval(&self, pace: Duration) -> Duration {
         self.own_interval.max(pace)
     }
 
     /// The next batch and its time. Ask again after each batch, and when an argument changes.
-    ///
-    /// `short` is the shortest [interval](super::Gate::report_interval) that a view asks for.
-    /// `has_early` says that a circuit has asked for an early report.
+    /// `has_early`: a circuit has asked for an early report.
     pub fn next(
         &mut self,
         pace: Duration,
@@ -125,8 +107,7 @@ impl ReportSchedule {
             self.short_at.map(|at| (Due::Short, at)),
             has_early.then(|| (Due::Early, early_at.unwrap_or(now))),
         ];
-        // If several reports are due, the regular ones come first. A busy client always has an
-        // early report due, which would otherwise keep them waiting for ever.
+        // Regular reports come first, because a busy client always has an early one due.
         let earlier = |first: (Due, Instant), next: (Due, Instant)| {
             if next.1.max(now) < first.1 { next } else { first }
         };
@@ -142,8 +123,7 @@ impl ReportSchedule {
         }
     }
 
-    /// The time until the next regular report. It is random, so that clients that started or
-    /// reconnected together do not all report at the same time.
+    /// Random, so that clients that started or reconnected together do not report together.
     fn delay(&mut self, interval: Duration, has_reported: bool) -> Duration {
         let min = if has_reported { 0.75 } else { 0.0 };
         interval.mul_f64(self.random.random_range(min..1.0))

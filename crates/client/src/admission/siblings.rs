@@ -1,26 +1,5 @@
-//! Decides whether the calls beside a probe wait for it, instead of being rejected.
-//!
-//! A half-open circuit admits one call to test the dependency, the *probe*. Suppose that a program
-//! starts three calls of the circuit together, and cancels all when one fails. The first becomes
-//! the probe, the other two are rejected, and so the program cancels the probe. That repeats with
-//! each probe, and the circuit never closes.
-//!
-//! A call that begins before a probe is 100 ms old is its *sibling*. The cure is that siblings wait
-//! for the probe instead of being rejected. But most programs want their rejections at once. And a
-//! rejected sibling alone proves nothing, because a busy process always has some call beside a
-//! probe. So siblings wait only after one of these two kinds of evidence:
-//!
-//! - The program cancels a probe within 250 ms after a sibling was rejected. The client *blames*
-//!   the cancellation on that rejection, and siblings wait from then on. A rejection is not blamed
-//!   if the program's fallback has answered it with a value, because the caller has then seen no
-//!   error.
-//! - The program cancels a probe after a sibling was rejected, but the rejection is not blamed, for
-//!   example because it was over 250 ms ago. That is a *late round*. Probes that run at the same
-//!   time count as one round. After three late rounds, the siblings of the next probe wait, as a
-//!   *trial*. If that probe succeeds, siblings keep waiting.
-//!
-//! `try_join!` is an example of code that cancels calls in this way. Siblings stop waiting when the
-//! circuit changes its state.
+//! Gathers the evidence by which the calls beside a probe wait for it. In Rust, `try_join!` cancels
+//! probes in this way. See "Siblings" in docs/internals/mechanisms.md.
 
 use std::time::{Duration, Instant};
 
@@ -31,7 +10,6 @@ const BLAME_WINDOW: Duration = Duration::from_millis(250);
 /// After this many late rounds, the next probe is a trial.
 const MAX_LATE_ROUNDS: u8 = 3;
 
-/// How a probe has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ProbeEnd {
     Success,
@@ -39,25 +17,20 @@ pub(super) enum ProbeEnd {
     Ignored,
     /// The probe has ended because a half-open circuit has rejected a call inside it.
     Rejected,
-    /// The program has cancelled the probe before its end.
     Cancelled,
-    /// The program has cancelled the probe after it had run for the circuit's `drop_limit`. Such a
-    /// late cancellation counts as a failure, and opens the circuit again.
+    /// Cancelled after the `drop_limit`, which counts as a failure.
     CancelledAsFailure,
 }
 
 /// The rejected siblings of the current probes.
 #[derive(Clone, Copy, Debug)]
 struct Rejections {
-    /// When the last rejected sibling began.
     began: Instant,
-    /// When the last rejected sibling was rejected.
     at: Instant,
     /// The number of these rejections that no fallback has answered.
     unanswered: u32,
 }
 
-/// The evidence that one circuit has gathered so far.
 #[derive(Debug, Default)]
 pub(super) struct Siblings {
     rejections: Option<Rejections>,
@@ -65,22 +38,18 @@ pub(super) struct Siblings {
     keep_waiting: bool,
     /// The late rounds so far. A trial runs while this is [`MAX_LATE_ROUNDS`].
     late_rounds: u8,
-    /// When the last late round was counted. A probe that was admitted before this time belongs to
-    /// that round, and does not count again.
+    /// When the last late round was counted. Probes from before belong to that round.
     counted_at: Option<Instant>,
-    /// The rejection of a call that began before this time is no evidence. Such a call may have
-    /// waited during a failed trial, and is then close to its own timeout. One of those calls
-    /// becomes the next probe. Its timeout then cancels it, and not the rejection of a sibling.
+    /// The rejection of an earlier call is no evidence. It may have waited during a failed trial,
+    /// and its own timeout then cancels it as the next probe.
     unreliable_until: Option<Instant>,
 }
 
 impl Siblings {
-    /// Whether siblings wait for a probe now.
     pub(super) fn wait(&self) -> bool {
         self.keep_waiting || self.late_rounds == MAX_LATE_ROUNDS
     }
 
-    /// Notes that a sibling is rejected. `began` is when the sibling began.
     pub(super) fn on_rejection(&mut self, began: Instant, now: Instant) {
         if Some(began) >= self.unreliable_until {
             let earlier = self.rejections.map_or(0, |rejections| rejections.unanswered);
@@ -92,8 +61,7 @@ impl Siblings {
         }
     }
 
-    /// Notes that the fallback of a rejected sibling begins, or has failed. A rejection counts as
-    /// answered from the start of its fallback, unless that fallback fails.
+    /// A rejection counts as answered from the start of its fallback, unless that fails.
     #[cfg(feature = "macros")]
     pub(super) fn on_fallback(&mut self, has_failed: bool) {
         if let Some(Rejections { unanswered, .. }) = &mut self.rejections {
@@ -106,7 +74,6 @@ impl Siblings {
         self.rejections = None;
     }
 
-    /// Updates the evidence with the end of a probe that was admitted at `admitted_at`.
     pub(super) fn on_probe_end(&mut self, end: ProbeEnd, admitted_at: Instant, now: Instant) {
         let is_new_round = Some(admitted_at) >= self.counted_at;
         let is_blamed = self.rejections.is_some_and(|last| {
@@ -134,8 +101,7 @@ impl Siblings {
         }
     }
 
-    /// Ends the waiting, because the circuit has changed its state. If the circuit has closed, the
-    /// late rounds are forgotten too. An opening keeps them.
+    /// Ends the waiting. An opening keeps the late rounds, and a closing forgets them.
     pub(super) fn on_transition(&mut self, is_closed: bool) {
         self.keep_waiting = false;
         if is_closed {

@@ -18,9 +18,7 @@ use super::view::View;
 use crate::base::wire::from_proto;
 
 impl Gate {
-    /// Returns the view after the reply to a report, or `None` if the reply says nothing new.
-    /// `reason` is the text of the last failure in the reported item. If the circuit has opened,
-    /// that text becomes the reason of its rejections.
+    /// The view after the reply to a report, if the reply has news. `reason`: that of the item.
     pub(crate) fn view_after_reply(
         &self,
         reply: &ItemReply,
@@ -37,10 +35,8 @@ impl Gate {
             return None;
         };
         let cached = &self.view;
-        // The reply can show that the circuit has consecutive failures, perhaps of other clients.
-        // The next success must then be reported at once, so the client needs a new view. A view
-        // from a node asks for that report by itself. Only such views have a `tag`, which is a
-        // fingerprint of their content.
+        // After consecutive failures, perhaps of other clients, the next success must be reported
+        // at once. A node's view, which has a tag, asks for that by itself.
         let begins_run = cached.tag.is_empty()
             && self.phase == Phase::Closed
             && self.generation == generation
@@ -51,16 +47,14 @@ impl Gate {
         }
         let mut status = self.last_status()?;
         (status.generation, status.failure_count) = (generation, failure_count);
-        // During a mode, a new generation with the same state means that only the underlying state
-        // has changed.
+        // During a mode, a new generation with the same state is a change underneath.
         if generation > cached.generation && !(cached.has_mode && cached.state == Some(state)) {
             enter(&mut status, state, reason, time);
         }
         Some(view_of(status, time))
     }
 
-    /// The cached status, with the revision of the cached view. If the client has no status yet,
-    /// this is the status of a closed circuit with the default policy.
+    /// The cached status, or else that of a closed circuit with the default policy.
     fn last_status(&self) -> Option<CircuitStatus> {
         let status = match &self.view.status {
             Some(status) => CircuitStatus::clone(&status.circuit),
@@ -96,15 +90,13 @@ pub(crate) fn view_of(status: CircuitStatus, time: ClusterTime) -> View {
     View::new(message, Some(status), time)
 }
 
-/// Changes a view so that it asks for no holds. In a *hold*, new calls wait for the cluster's
-/// answer after this client's own failures were enough to open the circuit.
+/// Changes a view so that it asks for no holds.
 pub(crate) fn remove_holds(view: &mut v1::CircuitView) {
     view.hold_after = 0;
     view.classes.values_mut().for_each(|class| class.hold_after = 0);
 }
 
-/// Changes `status` to the new state in a reply. A reply does not say when an opening or a ramp
-/// ends, so these times are estimated from the policy.
+/// A reply does not say when an opening or a ramp ends, so this estimates that from the policy.
 fn enter(status: &mut CircuitStatus, state: StateName, reason: Option<&Arc<str>>, now: ClusterTime) {
     (status.state, status.mode, status.changed_at, status.expires_at) = (state, None, now, None);
     if state == StateName::Open {

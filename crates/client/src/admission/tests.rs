@@ -1,33 +1,8 @@
 //! The fixture for all tests of admission, and tests of what a circuit reports.
 //!
-//! [`Test`] is one circuit in one client, with a clock that the test moves. The test plays both the
-//! program and the cluster. For example, `closed(1, 1)` makes a closed circuit,
-//! `call(Outcome::Failure)` runs a failing call, and `take_items` returns what the client would
-//! report. The two numbers of `closed` and `status` are the generation and the revision.
-//!
-//! Terms:
-//!
-//! - The *gate* is the object that holds all that one process knows about one circuit. It admits or
-//!   rejects that circuit's calls.
-//! - A *view* is the cluster's message about one circuit: whether to admit calls, and when to
-//!   report them.
-//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
-//!   to the generation that has admitted it, and only calls of the current one can change the
-//!   state.
-//! - A *revision* is a position in the cluster's log of events. Of two messages, the one with the
-//!   higher revision is newer.
-//! - A *status* is the cluster's full description of a circuit, with its state and its policy.
-//! - An *event* is the cluster's message about one change of a circuit. A *reply* is its answer to
-//!   a report. The client makes views from statuses, events and replies.
-//! - An *item* is one entry of a report to the cluster. It sums up calls of one circuit.
-//! - A *stream* is a lasting request on which a node sends each changed view at once.
-//! - A *regular* report goes to the cluster about once a second. An *early* report goes at once,
-//!   because one of its outcomes can change a decision. A *ticket* stands for an admitted call
-//!   until its end.
-//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
-//!   cluster's permission for one probe.
-//! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
-//!   enough to open the circuit.
+//! [`Test`] is one circuit with a clock that the test moves. The test plays both the program and
+//! the cluster. The two numbers of `closed` and `status` are the generation and the revision.
+//! docs/internals/mechanisms.md has the terms.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -51,12 +26,10 @@ pub(crate) const TIME: ClusterTime = ClusterTime::from_micros(1_000_000);
 /// The id by which the cluster knows the tested client.
 pub(super) const SESSION: u128 = 7;
 
-/// The time at which a test begins. Its value does not matter.
 pub(super) fn start() -> Instant {
     Instant::now()
 }
 
-/// The gate of one circuit, and the test's clock.
 pub(super) struct Test {
     pub(super) gate: Gate,
     pub(super) now: Instant,
@@ -87,14 +60,11 @@ impl Test {
         self.now = end;
     }
 
-    /// Gives the gate a view, as if it came from `source`.
     pub(super) fn update(&mut self, view: View, source: Source) {
         self.gate.on_view(view, source, [SESSION, 0], self.now);
     }
 
-    /// Applies a view that the client has made itself from a status, an event or a reply. The
-    /// source of such views is called the *adapter*. As with an older cluster, the view asks for no
-    /// holds.
+    /// Applies a view that the client has made itself. As with the fake cluster, it has no holds.
     fn adapt(&mut self, view: Option<View>) {
         if let Some(mut view) = view {
             status_views::remove_holds(&mut view.message);
@@ -118,7 +88,6 @@ impl Test {
         self.adapt(self.gate.view_after_reply(reply, reason, TIME));
     }
 
-    /// Tells the gate that the cluster does not have the circuit at this revision.
     pub(super) fn on_missing(&mut self, revision: u64) {
         let message = v1::CircuitView {
             admit: v1::Admit::Missing.into(),
@@ -205,7 +174,6 @@ impl Test {
         self.gate.take_effects().report.is_some()
     }
 
-    /// Takes all items of an early or a regular report.
     pub(super) fn report(&mut self, kind: ReportKind) -> Vec<ReportItem> {
         let mut items = Vec::new();
         let take = |item| {
@@ -216,12 +184,10 @@ impl Test {
         items
     }
 
-    /// Takes the items of a regular report.
     pub(super) fn take_items(&mut self) -> Vec<ReportItem> {
         self.report(ReportKind::Regular)
     }
 
-    /// What decides about the next call, and the generation.
     pub(super) fn state(&self) -> (Phase, u64) {
         (self.gate.phase, self.gate.generation)
     }
@@ -326,8 +292,7 @@ fn outcomes_belong_to_the_generation_of_their_admission() {
         .iter()
         .map(|item| (item.generation, item.summary.successes, item.summary.failures))
         .collect();
-    // Each entry has the generation, the successes and the failures. The second item has only the
-    // rejected call.
+    // The generation, the successes and the failures. The second item has only the rejected call.
     assert_eq!(
         reported,
         [(Some(1), 1, 0), (Some(2), 0, 0), (Some(3), 1, 0), (Some(1), 1, 1)]
@@ -422,8 +387,7 @@ fn the_view_decides_and_not_the_policy_in_its_status() {
     let mut streamed = view(&status(StateName::Closed, 1, 1));
     (streamed.message.hold_after, streamed.message.report) = (2, Some(Default::default()));
     circuit.update(streamed, Source::Stream);
-    // A status in the response to a request has the same policy, with `max_attempts` 5. The
-    // stream's view still decides, so two failures begin a hold.
+    // The status in a response has `max_attempts` 5, but the stream's view still decides.
     circuit.on_status(&status(StateName::Closed, 1, 2));
     circuit.call(Outcome::Failure);
     assert!(!circuit.take_urgent() && circuit.gate.holds.current().is_none());
@@ -434,9 +398,7 @@ fn the_view_decides_and_not_the_policy_in_its_status() {
 #[test]
 fn the_stream_says_how_to_report_while_it_watches() {
     let mut circuit = Test::new(OnUnreachable::default());
-    // Sends a view that asks for a regular report every `every_ms`, and returns the interval that
-    // then applies. `Sync` is the response to a report. Once a stream has sent a view, such a
-    // response no longer changes the interval. 0 means no interval.
+    // Sends a view with `every_ms`, and returns the interval that then applies.
     let mut send = |revision, every_ms, source| {
         let mut view = view(&status(StateName::Closed, 1, revision));
         view.message.report.as_mut().unwrap().every_ms = every_ms;

@@ -1,36 +1,5 @@
-//! The view of a circuit: what the cluster tells a client to do.
-//!
-//! The rules of a policy run in the cluster. A client gets only their result, the *view*. Its field
-//! `admit` says what to do with a call. `all` admits the call, and `none` rejects it. With `ask`,
-//! the circuit is half-open, and the call needs a *permit*: the cluster's permission to test the
-//! dependency. `missing` means that the circuit is not registered. The view also says when to
-//! report outcomes, and how to decide if the cluster becomes unreachable.
-//!
-//! A view states durations instead of points in time, because the clocks of machines differ. For
-//! example, it says `none` with a `retry_after_ms` of 40,000. The client turns that into a time of
-//! its own clock, 40 s after the view's arrival.
-//!
-//! [`View`] is the message as it arrives, and [`CachedView`] is the form from which calls are
-//! decided. With each view, the Rust client also gets the circuit's *status*. That is the full
-//! description of the circuit, with its policy.
-//!
-//! Terms:
-//!
-//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
-//!   to the generation that has admitted it, and only calls of the current one can change the
-//!   state.
-//! - A *revision* is a position in the cluster's log of events. The view with the higher one is
-//!   newer.
-//! - The *cluster time* is the cluster's own clock, which can differ from that of this process.
-//! - A *mode* is an operator's order that overrules the policy, such as `forced_open`.
-//! - A *ramp* admits a rising share of the calls after the circuit has closed.
-//! - *Shedding* is how an adaptive circuit rejects calls without opening: it admits only a share of
-//!   them, or limits how many run at a time.
-//! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
-//!   a class, which ignores its failures or counts them separately.
-//! - The *offline breaker* is a circuit breaker in this process. It decides while the client is
-//!   *offline*, which means that it cannot reach a working cluster. It also decides during a
-//!   *suspension*, in which the cluster stops this client alone because only its calls fail.
+//! The view of a circuit. [`View`] is the message as it arrives, and [`CachedView`] is the form
+//! from which calls are decided. See "Gates and views" in docs/internals/mechanisms.md.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -55,8 +24,7 @@ pub(super) const FORCED_OPEN: &str = "the circuit is forced open";
 /// Identifies one order of an operator: the mode, the time at which it was set, and its end.
 pub(super) type ModeId = (Mode, ClusterTime, Option<ClusterTime>);
 
-/// A view that has just arrived. For an older node that sends no views, the client makes them from
-/// that node's other messages.
+/// A view that has just arrived, or that the client has made from a status.
 #[derive(Clone, Debug)]
 pub struct View {
     /// The message of the view, without its status.
@@ -67,8 +35,7 @@ pub struct View {
     pub(super) time: ClusterTime,
 }
 
-/// The status that came with a view. The client uses it to start the offline breaker, and to answer
-/// the program's questions about the circuit.
+/// The status of a view, for the offline breaker and for the program's questions.
 #[derive(Clone, Debug)]
 pub(super) struct KnownStatus {
     pub(super) circuit: Arc<CircuitStatus>,
@@ -77,8 +44,7 @@ pub(super) struct KnownStatus {
     arrived_at: Instant,
 }
 
-/// The time after a circuit closed in which clients allow a rising share of the calls. So the fleet
-/// does not overload a dependency that has just recovered.
+/// A ramp, with its times on the cluster's clock.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Ramp {
     began_at: ClusterTime,
@@ -87,7 +53,6 @@ pub(crate) struct Ramp {
     min: f64,
 }
 
-/// The last view of a circuit.
 #[derive(Clone, Debug, Default)]
 pub(super) struct CachedView {
     /// The state that calls obey. `None`: not registered, or not known yet.
@@ -95,24 +60,20 @@ pub(super) struct CachedView {
     pub(super) generation: u64,
     /// The view includes all events up to this revision.
     pub(super) revision: u64,
-    /// A fingerprint of the view's content. The client sends it back, so that a node need not
-    /// repeat an unchanged view. Empty if the client has made the view itself.
+    /// Empty if the client has made the view itself.
     pub(super) tag: String,
     /// Why the circuit is not closed.
     pub(super) reason: Option<Arc<str>>,
-    /// When the circuit stops being open: it becomes half-open, or the mode `forced_open` ends.
-    /// `None` if the circuit is not open, or stays open until somebody closes it.
+    /// When the opening or the mode `forced_open` ends. `None`: not open, or without an end.
     pub(super) retry_at: Option<Instant>,
     /// The ramp, and the time at which its view arrived.
     pub(super) ramp: Option<(v1::ViewRamp, Instant)>,
-    /// Why the cluster sheds calls. `None`: it does not. During shedding, the field `ramp` has the
-    /// share of the calls that is admitted, because nodes also state that share as a ramp.
+    /// Why the cluster sheds calls, if it does. `ramp` then has the admitted share.
     pub(super) shedding: Option<Arc<str>>,
     /// What to tell the callers whose calls shedding rejects.
     pub(super) shedding_rejection: Option<SheddingRejection>,
     /// The limit on running calls. If it is set, it decides instead of the share in `ramp`.
     pub(super) limit: Option<v1::RunningLimit>,
-    /// Whether the circuit has a mode.
     pub(super) has_mode: bool,
     pub(super) rules: Rules,
     pub(super) status: Option<KnownStatus>,
@@ -123,30 +84,22 @@ pub(super) struct CachedView {
 pub(super) struct SheddingRejection {
     /// Whether the cluster takes the dependency for down, so that only very few calls pass.
     pub(super) is_down: bool,
-    /// The base time after which the caller should retry.
     pub(super) retry_after: Duration,
-    /// Each further rejected call is told to retry this much later, so that the calls do not all
-    /// return together.
+    /// Each further rejected call is told to retry this much later.
     pub(super) spacing: Duration,
     /// The longest delay to which `spacing` may add up. Beyond it, the delay begins again at 0.
     pub(super) max_backlog: Duration,
-    /// The reason of the last failure. It becomes the reason of the rejection.
     last_failure: Option<Arc<str>>,
 }
 
 /// The parts of a view that follow from the policy and the mode.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rules {
-    /// After this many failures in a row of this client, its new calls wait until the cluster has
-    /// answered the report of those failures. 0: calls never wait for that.
+    /// The failures in a row that begin a hold. 0: there are no holds.
     pub(super) hold_after: u32,
-    /// A call that takes longer is slow.
     pub(super) slow_limit: Option<Duration>,
-    /// The rules for single classes of failures, by the name of the class.
     pub(super) classes: BTreeMap<String, v1::ViewClass>,
-    /// The thresholds that open a breaker in this process, and how long it stays open. The client
-    /// uses them to notice that its own calls have reached the failure rate, and to time the probes
-    /// of the offline breaker.
+    /// The thresholds of a breaker in this process, for the own rate and the own breaker.
     pub(super) offline: Option<v1::OfflineRules>,
 }
 
@@ -165,8 +118,7 @@ impl View {
         Ok(Self::new(message, status, time))
     }
 
-    /// Makes a view from a message, and from a status that is already converted to the types of
-    /// `brama_core`.
+    /// Makes a view from a message and its converted status.
     pub fn new(message: v1::CircuitView, status: Option<CircuitStatus>, time: ClusterTime) -> Self {
         let status = status.map(|mut status| {
             // The metadata can be large, and nothing here reads it.
@@ -197,7 +149,6 @@ impl KnownStatus {
 }
 
 impl Ramp {
-    /// The ramp that a status describes. `None`: the circuit has no ramp.
     pub(crate) fn of(status: &CircuitStatus) -> Option<Self> {
         Some(Self {
             began_at: status.changed_at,
@@ -206,8 +157,7 @@ impl Ramp {
         })
     }
 
-    /// Returns the rejection if the ramp does not admit a call at `now`. `draw` is a random number
-    /// from 0 to less than 1. The call is admitted if `draw` is below the ramp's current share.
+    /// The rejection, unless `draw` (from 0 to less than 1) is below the ramp's share at `now`.
     pub(crate) fn reject(self, draw: f64, now: ClusterTime, generation: u64) -> Option<Admission> {
         (draw >= ramp::share(self.began_at, self.ends_at, self.min, now)).then(|| Admission {
             admitted: false,
@@ -222,7 +172,7 @@ impl Ramp {
 }
 
 impl Rules {
-    /// Copies the rules from a view. A `slow_ms` of 0 means that no call is slow.
+    /// A `slow_ms` of 0 means that no call is slow.
     fn of(view: &v1::CircuitView) -> Self {
         Self {
             hold_after: view.hold_after,
@@ -238,17 +188,14 @@ impl Rules {
         class_entry(&self.classes, class?, true).map(|(_, rule)| *rule)
     }
 
-    /// Whether failures of this class must not open the offline breaker. That is so for the wrong
-    /// requests of an adaptive circuit, such as a 404. The cluster marks their rules as `implied`,
-    /// because no user has set them. If the policy opens the circuit at a failure rate, no class is
-    /// spared.
+    /// Whether this class must not open the offline breaker: the cluster marks the wrong requests
+    /// of an adaptive circuit as `implied`. With a failure rate, no class is spared.
     pub(super) fn spares(&self, class: Option<&Name>) -> bool {
         self.class(class).is_some_and(|rule| rule.implied)
             && self.offline.is_none_or(|rules| rules.rate == 0.0)
     }
 
-    /// The name of the rule for a class. HTTP statuses such as 502 and 503 can share the rule of
-    /// their range, `5xx`, and are then counted together.
+    /// The name of the rule for a class. Statuses can share that of their range, such as `5xx`.
     pub(super) fn rule_name(&self, class: Option<&Name>) -> Option<Name> {
         let class = class?;
         let (name, _) = class_entry(&self.classes, class, true)?;
@@ -261,7 +208,6 @@ impl Rules {
 }
 
 impl CachedView {
-    /// Reads a view that arrives now.
     pub(super) fn of(
         View {
             message: view,
@@ -308,7 +254,6 @@ impl CachedView {
         }
     }
 
-    /// The circuit's policy. `None`: the circuit is not registered, or not known yet.
     pub(super) fn policy(&self) -> Option<&EffectivePolicy> {
         Some(&self.status.as_ref()?.circuit.policy)
     }
@@ -318,15 +263,12 @@ impl CachedView {
         self.policy().map_or(1, |policy| policy.half_open_max_probes)
     }
 
-    /// Whether both views have the same policy, and either both or neither have a mode. A node then
-    /// sends the same [`Rules`] with both.
+    /// Whether a node sends the same [`Rules`] with both views.
     pub(super) fn has_rules_of(&self, other: &Self) -> bool {
         self.has_mode == other.has_mode && self.policy() == other.policy()
     }
 
-    /// Whether the outcomes of calls can change the circuit. They cannot while the policy has
-    /// opened the circuit underneath a mode. The view's `admit` shows only the effect of the mode,
-    /// so this method reads the status.
+    /// False while the circuit is open underneath a mode. `admit` shows only the mode's effect.
     pub(super) fn counts_outcomes(&self) -> bool {
         let status = self.status.as_ref().filter(|_| self.has_mode);
         status.is_none_or(|status| status.circuit.underlying_state() != StateName::Open)
@@ -339,8 +281,7 @@ impl CachedView {
             state,
             reason: self.reason.clone(),
             retry_after: match self.state {
-                // By this process's clock, the time to stay open may be over. But only the cluster
-                // ends it, so the time to retry is never 0.
+                // Only the cluster ends an opening, so the time to retry is never 0.
                 Some(StateName::Open) => self
                     .retry_at
                     .map(|at| at.saturating_duration_since(now).max(SOON)),
@@ -371,13 +312,11 @@ impl CachedView {
         (now < ramp.ends_at).then_some((ramp, now))
     }
 
-    /// Forgets the ramp if it has ended.
     pub(super) fn end_ramp(&mut self, now: Instant) {
         self.ramp = self.ramp.filter(|_| self.running_ramp(now).is_some());
     }
 
-    /// Returns the rejection if a ramp or shedding does not admit the call. `draw` is a random
-    /// number. The call is admitted if `draw` is below the admitted share.
+    /// The rejection, if a ramp or shedding does not admit the call; see [`Ramp::reject`].
     pub(super) fn reject_by_ramp(&self, draw: f64, now: Instant) -> Option<Rejection> {
         let (ramp, now) = self.running_ramp(now)?;
         let mut rejection = Rejection::from(ramp.reject(draw, now, self.generation)?);
@@ -399,7 +338,7 @@ pub(super) fn after_ms(ms: Option<u64>, now: Instant) -> Option<Instant> {
 }
 
 /// Why the policy last opened the circuit. During `forced_open`, the status can have the operator's
-/// reason in the same field. That reason is not returned.
+/// reason in the same field.
 pub(super) fn underlying_reason(status: &CircuitStatus) -> Option<Arc<str>> {
     let forced_open = status.mode.as_ref().filter(|mode| mode.mode == Mode::ForcedOpen);
     let is_of_mode = forced_open.is_some_and(|mode| mode.reason == status.last_reason);
@@ -418,8 +357,7 @@ mod tests {
             ends_at: at(1000),
             min: 0.1,
         };
-        // The share is the part of the ramp's time that has passed, but at least `min`. Each pair
-        // has a time, and how many of 1,000 calls are then admitted.
+        // A time, and how many of 1,000 calls are then admitted.
         for (ms, expected) in [(0, 100), (250, 250), (700, 700), (999, 999), (1000, 1000)] {
             let draws = (0..1000).map(|n| (f64::from(n) + 0.5) / 1000.0);
             assert_eq!(

@@ -1,23 +1,5 @@
-//! Tests of the decision about a call, above all while a circuit is half-open.
-//!
-//! Each test drives one circuit with a clock that it moves: `pass(100)` lets 100 ms go by. The test
-//! plays the cluster. `closed(1, 1)` is a closed circuit, and `status(state, 3, 3)` is a new state
-//! from the cluster. Their numbers are the generation, which rises with each change of the state,
-//! and the revision, which orders the cluster's messages. `admit` and `reject` begin a call, and
-//! assert that decision. `poll` says what a waiting call does next. A *verdict* is the final
-//! decision about a call.
-//!
-//! Terms:
-//!
-//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
-//!   cluster's permission for one probe.
-//! - A *sibling* is a call that begins before a probe is 100 ms old. Some programs start several
-//!   calls together, and cancel all if one fails, as `try_join!` does. The rejection of a sibling
-//!   then cancels each probe, and the circuit never closes. So if a program cancels a probe within
-//!   250 ms after such a rejection, later siblings wait for their probe instead. In the tests,
-//!   `Ending::Dropped` is such a cancellation.
-//! - The *offline breaker* is a circuit breaker in this process. It decides while the client is
-//!   *offline*, which means that it cannot reach a working cluster.
+//! Tests of the decision about a call, above all while a circuit is half-open. They use the fixture
+//! of [`crate::admission::tests`].
 
 use brama_core::policy::Policy;
 use brama_core::report::Outcome;
@@ -68,8 +50,7 @@ fn other_call(circuit: &mut Test, wait: &mut Wait) -> Next {
     }
 }
 
-/// Reports the waiting outcomes. Then lets 2 s go by, so that the client's pause after a refused
-/// permit is over.
+/// Reports the waiting outcomes, and waits out the pause after a refused permit.
 fn report(circuit: &mut Test) {
     circuit.take_items();
     circuit.gate.on_batch_done();
@@ -89,10 +70,8 @@ fn each_state_has_its_decision() {
         (StateName::Open, 2, Some("boom"))
     );
     circuit.on_status(&status(StateName::HalfOpen, 3, 3));
-    // `decide` gives `None` for a call that cannot be decided at once. This one needs a permit.
     assert!(circuit.decide().is_none());
     request(&mut circuit);
-    // At revision 4, the cluster no longer has the circuit.
     circuit.on_missing(4);
     assert!(matches!(circuit.poll(&mut circuit.wait()), Next::NotRegistered));
 }
@@ -108,7 +87,6 @@ fn an_offline_client_decides_as_configured_and_reports_later() {
     offline(OnUnreachable::Allow, StateName::Open).call(Outcome::Success);
     offline(OnUnreachable::Reject, StateName::Closed).reject();
 
-    // The built-in policy opens a circuit after five failures in a row.
     let mut breaker = offline(OnUnreachable::LocalBreaker, StateName::Closed);
     for _ in 0..5 {
         breaker.call(Outcome::Failure);
@@ -128,8 +106,7 @@ fn an_offline_client_decides_as_configured_and_reports_later() {
 
 #[test]
 fn a_held_call_is_decided_when_an_empty_cluster_answers() {
-    // The program has registered the circuit. Five failures would open it, so new calls are *held*:
-    // they wait for the cluster's answer to the report of those failures.
+    // Five failures begin a hold.
     let mut circuit = Test::new(OnUnreachable::LocalBreaker);
     let begin = |registration: &mut Registration| registration.begin(Arc::new(Policy::new().into()), false);
     circuit.gate.change_registration(begin, circuit.now);
@@ -148,8 +125,7 @@ fn a_held_call_is_decided_when_an_empty_cluster_answers() {
     circuit.gate.accept_any_revision();
     circuit.on_missing(1);
     assert!(circuit.gate.take_effects().wakes);
-    // The call is woken and tries to register the circuit. That gets no answer here, so the client
-    // admits the call by itself.
+    // The registration gets no answer, so the client admits the call by itself.
     assert!(matches!(circuit.poll(&mut wait), Next::Register { .. }));
     verdict(circuit.poll(&mut wait)).unwrap();
 }
@@ -180,8 +156,7 @@ fn siblings_wait_for_a_probe_once_their_rejection_has_cancelled_one() {
         if is_offline {
             circuit.gate.go_offline(circuit.now);
         }
-        // A call that begins 100 ms after the probe is no sibling, but one after 99 ms is. So only
-        // the second cancelled probe makes siblings wait.
+        // Only a call within 100 ms is a sibling, so only the second cancellation is blamed.
         for age_ms in [100, 99] {
             let cancelled = probe(&mut circuit);
             circuit.pass(age_ms);
@@ -199,14 +174,10 @@ fn siblings_wait_for_a_probe_once_their_rejection_has_cancelled_one() {
         for wait in [&mut sibling, &mut hasty] {
             assert!(matches!(other_call(&mut circuit, wait), Next::Wait(_)));
         }
-        // A sibling is *overdue* after a quarter of its timeout, which is 1 s of the 4 s of
-        // `hasty`. The first 8 overdue siblings of a probe pass without a permit. The ninth waits,
-        // and is rejected when its timeout has passed.
+        // `hasty` is overdue after 1 s. The first 8 overdue siblings pass, and the ninth waits on.
         circuit.pass(1000);
         for mut overdue in [hasty; 8] {
-            // The call is no probe. Its generation 0 makes it count only in the statistics.
-            // `shares` says what a call inside this one gets. With `Inside::Probe`, that call
-            // passes too, because its rejection would also make the program cancel the probe.
+            // Calls inside it pass too, because their rejection would also cancel the probe.
             let passed = verdict(other_call(&mut circuit, &mut overdue)).unwrap();
             assert_eq!(
                 (passed.is_probe(), passed.generation(), passed.shares()),
@@ -215,7 +186,6 @@ fn siblings_wait_for_a_probe_once_their_rejection_has_cancelled_one() {
         }
         assert!(matches!(other_call(&mut circuit, &mut hasty), Next::Wait(_)));
         circuit.pass(4000);
-        // A new call is too late to be a sibling, so it is rejected at once.
         for wait in [&mut circuit.wait(), &mut hasty] {
             verdict(other_call(&mut circuit, wait)).unwrap_err();
         }
@@ -231,8 +201,7 @@ fn siblings_wait_for_a_probe_once_their_rejection_has_cancelled_one() {
     }
 }
 
-/// Runs one probe beside `siblings` other calls, and ends it after `ms`. Returns how many of the
-/// other calls have waited.
+/// Runs one probe for `ms` beside `siblings` other calls. Returns how many of them have waited.
 fn round(circuit: &mut Test, siblings: usize, ms: u64, ending: Ending<Outcomes>) -> usize {
     let (call, wait) = (probe(circuit), circuit.wait());
     let waiting = (0..siblings)
@@ -251,11 +220,8 @@ fn after_three_late_cancellations_siblings_wait_for_one_probe() {
         if is_offline {
             circuit.gate.go_offline(circuit.now);
         }
-        // The numbers say after how many milliseconds the program cancels each probe. Over 250 ms
-        // after a sibling's rejection, the cause is unsure, and the probe is a *late round*. After
-        // three late rounds, the client tries whether waiting helps: the siblings of the fourth
-        // probe wait. That probe is cancelled too, so the siblings of the fifth are rejected again.
-        // The fifth is cancelled within 250 ms, so all later siblings wait.
+        // The probes are cancelled after so many milliseconds: three late rounds, a failed trial,
+        // and then a cancellation within 250 ms, which is blamed.
         let waiting =
             [251, 700, 700, 700, 250, 700, 700].map(|ms| round(&mut circuit, siblings, ms, Ending::Dropped));
         assert_eq!(waiting, [0, 0, 0, siblings, 0, siblings, siblings]);
@@ -266,9 +232,7 @@ fn after_three_late_cancellations_siblings_wait_for_one_probe() {
 fn late_rounds_count_across_openings_but_not_closings() {
     for (between, waiting) in [(StateName::Open, 2), (StateName::Closed, 0)] {
         let mut circuit = half_open();
-        // A probe that is cancelled after 700 ms is a late round, as in the previous test. With
-        // this limit it also counts as a failure, so the state changes after each round. Only if
-        // the client remembers all three rounds do the 2 siblings of the next probe wait.
+        // With this limit, each late round is a failure, and changes the state.
         circuit.gate.settings.drop_limit = Some(Duration::from_millis(500));
         for generation in [4, 6, 8] {
             assert_eq!(round(&mut circuit, 2, 700, Ending::Dropped), 0);
@@ -284,9 +248,6 @@ fn late_rounds_count_across_openings_but_not_closings() {
 
 #[test]
 fn advice_grows_after_the_open_period_and_delays_no_admission() {
-    // A rejection says when to retry. While the circuit is open, that is the rest of its *open
-    // period*. After that period, the client gives *advice*: 0.5 s plus twice the time since the
-    // first such rejection, and at most 20 s, times a random factor from 1 to 1.5.
     let ms = |rejection: Rejection| u64::try_from(rejection.retry_after.unwrap().as_millis()).unwrap();
     let mut circuit = closed(1, 1);
     for generation in [2, 4] {
@@ -298,9 +259,7 @@ fn advice_grows_after_the_open_period_and_delays_no_admission() {
         assert!((500..750).contains(&ms(circuit.reject())));
         circuit.on_status(&status(StateName::HalfOpen, generation + 1, generation + 1));
         probe(&mut circuit);
-        // Each pair has the time that passes, and the least advice after it. For example, the
-        // second rejection here is 2 s after the first one of all: 0.5 + 2 × 2 = 4.5 s. The last
-        // one comes over a second after all advised times, so the advice begins again.
+        // The time that passes, and the least advice after it. With the last, advice begins again.
         for (pause, least) in [
             (500, 1500),
             (1500, 4500),
@@ -318,9 +277,7 @@ fn advice_grows_after_the_open_period_and_delays_no_admission() {
 
 #[test]
 fn offline_an_adaptive_circuit_opens_for_no_404() {
-    // An adaptive circuit takes a 404 for a wrong request, which shows no outage. A 400 can also
-    // mean a revoked key, which fails all calls, so it counts like a 503. A 404 counts too if the
-    // user has set `max_attempts`, or if the circuit is not adaptive.
+    // A 404 shows no outage. A 400 can be a revoked key, which fails all calls.
     let adaptive = || Policy::new().adaptive(true);
     for (policy, class, opens) in [
         (adaptive(), "404", false),
@@ -352,10 +309,7 @@ fn offline_an_adaptive_circuit_opens_for_no_404() {
 #[test]
 fn all_calls_pass_beside_a_probe_once_one_has_failed_by_its_own_circuit() {
     let mut circuit = half_open();
-    // A probe can make a call of its own circuit on another task, where the client cannot recognize
-    // it. `Ending::Rejected` says that a probe has failed because a call inside it was rejected.
-    // The first time, another circuit has rejected that call, which changes nothing. The second
-    // time, this circuit has.
+    // A call inside the probe is rejected: first by another circuit, and then by this one.
     for is_own in [false, true] {
         let outer = probe(&mut circuit);
         assert!(circuit.decide().is_none());
@@ -368,8 +322,7 @@ fn all_calls_pass_beside_a_probe_once_one_has_failed_by_its_own_circuit() {
     }
     assert!(circuit.decide().is_none(), "no probe runs");
     probe(&mut circuit);
-    // A call beside the probe now passes. Generation 0 makes it count only in the statistics. A new
-    // state ends that treatment.
+    // A call beside the probe passes, and counts only in the totals.
     assert_eq!(circuit.admit().generation(), 0);
     circuit.on_status(&status(StateName::HalfOpen, 5, 5));
     assert!(circuit.decide().is_none());
@@ -389,11 +342,9 @@ fn miss_answer(circuit: &mut Test, why: NoAnswer) {
 fn a_circuit_is_offline_while_its_requests_get_no_answer() {
     let (mut circuit, half_open) = (closed(1, 1), status(StateName::HalfOpen, 2, 2));
     circuit.on_status(&half_open);
-    // After 3 s without an answer, the offline breaker decides. Calls then only ask for requests in
-    // the background, which are at least a second apart.
+    // After 3 s without an answer, the offline breaker decides.
     (0..3).for_each(|_| miss_answer(&mut circuit, NoAnswer::NotApplied));
-    // This call is a probe of the offline breaker, and opens it. `wants_permit` is how the circuit
-    // asks the client to send a request in the background.
+    // This probe of the offline breaker opens it.
     circuit.call(Outcome::Failure);
     assert!(!circuit.gate.take_effects().wants_permit, "it pauses");
     circuit.pass(1000);
@@ -419,8 +370,7 @@ fn a_circuit_is_offline_while_its_requests_get_no_answer() {
 fn dropped_requests_count_as_unanswered_only_if_they_go_on() {
     let mut circuit = closed(1, 1);
     circuit.on_status(&status(StateName::HalfOpen, 2, 2));
-    // One cancelled request does not make the circuit offline. A second one does, because no
-    // request has been answered for over 3 s by then.
+    // A cancelled request counts only if no request has been answered for 3 s.
     miss_answer(&mut circuit, NoAnswer::Cancelled);
     circuit.pass(5000);
     miss_answer(&mut circuit, NoAnswer::Cancelled);

@@ -1,20 +1,4 @@
-//! Tests of the limit on the running calls of an adaptive circuit, and of the load that it reports.
-//!
-//! Under a *limit*, each running call takes one *slot*. With a limit of 3 and one running call, two
-//! more calls pass. An *inner* call begins inside another call of the circuit, and shares the slot
-//! of that outer call.
-//!
-//! The *load* is what a report tells the cluster: the number of running calls, the duration of the
-//! last success, and the timeout of calls. If the client knows no timeout, it guesses one from the
-//! duration of the last call that timed out.
-//!
-//! A call is *quick* if it ends within 100 µs. After `QUICK_CALLS` quick calls in a row, calls take
-//! the *fast path*, on which they are neither timed nor counted as running. `is_fast` says whether
-//! they do.
-//!
-//! Each test drives one circuit with a clock that it moves: `pass(10)` lets 10 ms go by. `admit`
-//! and `reject` begin a call, and assert that decision. An admitted call is a `Ticket`, and runs
-//! until the test ends it.
+//! Tests of the limit and of the reported load, with the fixture of [`crate::admission::tests`].
 
 use brama_core::circuit::StateName;
 use brama_core::report::Outcome;
@@ -25,16 +9,13 @@ use crate::admission::tests::{TIME, Test, closed, status};
 use crate::admission::{Inside, Next, Ticket};
 use crate::outcome::ending::Ending;
 
-/// A closed, adaptive circuit without a limit.
 fn adaptive() -> Test {
     let mut circuit = closed(1, 1);
     set_limit(&mut circuit, None);
     circuit
 }
 
-/// Sends the circuit a limit, or `None` for no limit. The pair has the number of slots, and the
-/// calls a second (0 for any number). A call that has run for a second can lose its slot, because
-/// `max_call_ms` is 1000.
+/// Sends a limit of so many slots and calls a second (0: any number), with periods of 1 s.
 fn set_limit(circuit: &mut Test, limit: Option<(f64, f64)>) {
     let mut status = status(StateName::Closed, 1, 1);
     status.policy.adaptive = true;
@@ -59,7 +40,6 @@ fn fill(circuit: &mut Test) -> Vec<Ticket> {
     (0..100).filter_map(|_| circuit.decide()?.ok()).collect()
 }
 
-/// Takes a report, and returns the load in it.
 fn reported(circuit: &mut Test) -> Load {
     circuit.take_items().remove(0).details.unwrap().load.unwrap()
 }
@@ -177,8 +157,7 @@ fn quick_calls_take_the_fast_path_until_the_next_report() {
 fn a_stream_is_neither_latency_nor_a_running_call() {
     let mut circuit = adaptive();
     let [mut stream, _other] = [(); 2].map(|()| circuit.admit());
-    // A streamed response arrives after 30 ms. `stop_timing` then frees the call's slot, and fixes
-    // its duration. A second `stop_timing`, a minute later, changes nothing.
+    // `stop_timing` frees the slot and fixes the duration. A second one changes nothing.
     for ms in [30, 60_000] {
         circuit.pass(ms);
         stream = circuit.gate.stop_timing(stream, Default::default, circuit.now);

@@ -1,30 +1,10 @@
-//! Tests of the offline breaker, the circuit breaker in this process that decides while the cluster
-//! cannot.
-//!
-//! Most tests build a breaker from a *status*, the cluster's last description of the circuit's
-//! state and policy. `acquire` asks for the admission of a call, and `report` counts its outcome. A
-//! test lets time pass by adding to `breaker.now`.
-//!
-//! Terms:
-//!
-//! - A *probe* is a call that tests the dependency while the breaker is half-open. `acquire` gives
-//!   it a *permit*, which the test passes back to `report`.
-//! - A *generation* is a number that rises with each change of the breaker's state. A call is
-//!   reported with the generation that has admitted it. Only calls of the current generation can
-//!   change the state.
-//! - The *machine* is the cluster's state machine, which the breaker runs for its one circuit. The
-//!   machine's *revision* rises with each event that it records.
-//! - The *window* of a policy is the recent calls that its rules for a rate or a number of failures
-//!   look at. It is a time, such as 10 s, or a number of calls.
-//! - A *ramp* admits a rising fraction of the calls after the circuit has closed.
-//! - *Degraded mode* is the time in which the offline breaker decides.
+//! Tests of the offline breaker. Most build one from a status, and add to `breaker.now`.
 
 use brama_core::report::Outcome;
 
 use super::*;
 use crate::admission::tests::{start, status, view};
 
-/// The last status from the cluster, with this state and policy. Its generation 7 is arbitrary.
 fn known(state: StateName, policy: EffectivePolicy) -> CircuitStatus {
     CircuitStatus {
         policy,
@@ -43,7 +23,6 @@ fn quick() -> EffectivePolicy {
     }
 }
 
-/// A breaker that continues from this status. The program has declared no policy of its own.
 fn offline_breaker(status: &CircuitStatus) -> OfflineBreaker {
     let now = start();
     OfflineBreaker::new(
@@ -59,8 +38,7 @@ fn offline_breaker(status: &CircuitStatus) -> OfflineBreaker {
 #[test]
 fn a_circuit_without_failures_for_days_still_opens() {
     let mut breaker = offline_breaker(&known(StateName::Closed, quick()));
-    // Move the machine's clock by three days. A cluster would remove a circuit that has been idle
-    // for long, but the breaker must keep its only one.
+    // A cluster would remove a circuit that is idle for so long.
     breaker.start_time = breaker.start_time.plus_ms(3 * 24 * 3600 * 1000);
     for _ in 0..3 {
         let call = breaker.acquire().unwrap();
@@ -105,7 +83,6 @@ fn it_continues_from_the_last_known_state_and_recovers_by_its_own_clock() {
         (transition, breaker.state()),
         (Transition::Closed, StateName::Closed)
     );
-    // The breaker is closed and has no failure, so further successes need not reach the machine.
     assert!(breaker.closed.is_some_and(|closed| closed.skips_successes));
 }
 
@@ -141,9 +118,7 @@ fn an_opening_keeps_its_remaining_time() {
     assert!(probe.admitted && probe.permit.is_some());
 }
 
-/// The *feature level* is the version of the rules that all nodes of a cluster have agreed to use.
-/// At level 1, a cluster accepts an `initial_expiry` above `max_expiry`. Later levels refuse that,
-/// but the breaker must still work with such a policy.
+/// Later levels refuse an `initial_expiry` above `max_expiry`.
 #[test]
 fn it_accepts_a_policy_of_feature_level_1() {
     let policy = EffectivePolicy {
@@ -159,13 +134,11 @@ fn it_accepts_a_policy_of_feature_level_1() {
     }
 }
 
-/// A success is irrelevant if no failure precedes it and no rule counts successes. The breaker does
-/// not pass it to the machine. The built-in policy opens the circuit after five failures.
+/// A success is irrelevant if no failure precedes it and no rule counts successes.
 #[test]
 fn irrelevant_successes_are_skipped_and_an_unknown_circuit_has_the_built_in_policy() {
     let mut breaker = OfflineBreaker::new(
         &CircuitName::new(None, "alone").unwrap(),
-        // The client knows nothing: no status, no policy of the program, and no defaults.
         &CachedView::default(),
         None,
         None,
@@ -200,8 +173,7 @@ fn the_policy_of_the_program_applies_with_the_defaults_of_the_cluster() {
     let name = CircuitName::new(None, "alone").unwrap();
     let unknown = CachedView::default();
     let breaker = OfflineBreaker::new(&name, &unknown, Some(&own), Some(&defaults), 1, start());
-    // `max_attempts` and `expiry` come from the program, and `half_open_successes` from the
-    // defaults. Nobody has set `initial_expiry`, so it follows the program's `expiry`.
+    // Nobody has set `initial_expiry`, so it follows the program's `expiry`.
     let policy = breaker.machine.status(&name).unwrap().policy;
     assert_eq!((policy.max_attempts, policy.expiry), (2, Expiry::Ms(40)));
     assert_eq!(
@@ -236,16 +208,13 @@ fn calls_until_open(breaker: &mut OfflineBreaker, outcomes: impl IntoIterator<It
 
 #[test]
 fn it_has_all_rules_of_the_cluster() {
-    // Makes a breaker in which only the rule that `change` sets can open the circuit.
     let only = |change: &dyn Fn(&mut EffectivePolicy)| {
         let mut policy = quick();
         policy.max_attempts = u32::MAX;
         (policy.expiry, policy.max_expiry_ms) = (Expiry::Ms(5000), Some(5000));
-        // A window of time must have run for a while before a rate can open the circuit. This test
-        // lets no time pass, so it uses a window of calls.
+        // A window of time would need time to pass before a rate can open the circuit.
         policy.window = Window::Calls(100);
-        // This asks for failures from two clients, which the policy calls reporters. The breaker
-        // has only one client, so it must ignore the option.
+        // The breaker has only one client, so it must ignore this.
         policy.min_reporters = 2;
         change(&mut policy);
         offline_breaker(&known(StateName::Closed, policy))
@@ -284,8 +253,7 @@ fn it_has_all_rules_of_the_cluster() {
     assert!((3000..=4000).contains(&rejected.retry_after_ms.unwrap()));
 }
 
-/// The cluster had counted 45 failures in a row, so 5 more reach `max_attempts`. If the 45 counted
-/// in the window, they would exceed its threshold of 20 at once.
+/// If the 45 earlier failures counted in the window, they would exceed its threshold at once.
 #[test]
 fn failures_before_degraded_mode_count_in_no_window() {
     let policy = EffectivePolicy {

@@ -1,38 +1,25 @@
-//! Joins the details of two report items, so that one item can replace both.
+//! Joins the details of two items, if the cluster decides the same for the joined one.
 //!
-//! An *item* is one entry of a report to the cluster. Its *summary* counts successes and failures,
-//! and two summaries can always be added. Its *details* say more, such as the *classes* of the
-//! failures (`timeout`, `503`) and the *order* of the calls.
+//! An order is a list of runs. Each is encoded as 4 times its length, plus 1 if its calls have
+//! failed.
 //!
-//! Two items are joined only if the cluster decides the same for the joined item as for the two.
-//! For example, two items with one timeout each become one item with two timeouts. A timeout and a
-//! 503 stay apart, because the policy can have different rules for them. An item with any detail
-//! other than classes and order, such as a time to retry, is never joined.
-//!
-//! The order is a list of *runs*, which are calls in a row with the same outcome. A run is encoded
-//! as 4 times its length, plus 1 if its calls have failed. So one failure is 4 × 1 + 1 = 5, two
-//! successes are 4 × 2 = 8, and both together are `[5, 8]`. An item leaves the order out if its
-//! summary determines it, for example if all its calls have succeeded.
+//! See "Items" in docs/internals/mechanisms.md.
 
 use brama_core::Name;
 use brama_core::command::ReportItem;
 use brama_core::limits::MAX_LISTED_OUTCOMES;
 use brama_core::report::{Order, ReportDetails, Sample, Summary};
 
-/// The class of the failures of an item.
 #[derive(PartialEq)]
 enum Failures<'a> {
-    /// The item has no failures.
     None,
     /// All failures have this class. `None`: no failure has a class.
     Same(Option<&'a Name>),
-    /// The failures do not all have the same class.
     Different,
 }
 
-/// Returns the details for one item with the outcomes of both. `Some(None)`: that item needs no
-/// details. `None`: the items must stay apart, because the cluster would otherwise decide
-/// differently.
+/// The details for one item in place of both. `Some(None)`: it needs none. `None`: the items must
+/// stay apart.
 pub(crate) fn joined(earlier: &ReportItem, later: &ReportItem) -> Option<Option<Box<ReportDetails>>> {
     let stays_apart = |item: &ReportItem| {
         let details = item.details.as_ref();
@@ -86,11 +73,8 @@ fn failures(item: &ReportItem) -> Failures<'_> {
     }
 }
 
-/// Returns the order of the calls in two summaries, of which `later` follows `earlier`. Each
-/// summary comes with the order that its item states, which can be empty.
-///
-/// The result is empty in three cases: the joined summary determines the order, the order is not
-/// known, or it has too many runs.
+/// The order of the calls in two summaries, each with the order that its item states. Empty if the
+/// joined summary determines it, if it is not known, or if it has too many runs.
 pub(crate) fn joined_order(earlier: (Order, &Summary), later: (Order, &Summary)) -> Order {
     if earlier.1.then(later.1).sample().is_run() {
         return Order::default();
@@ -106,8 +90,7 @@ pub(crate) fn joined_order(earlier: (Order, &Summary), later: (Order, &Summary))
     order
 }
 
-/// The order of the calls in a summary. That is `stated` unless it is empty, and otherwise the
-/// order that the summary determines. `None`: the order is not known.
+/// `stated`, or else the order that the summary determines. `None`: it is not known.
 pub(crate) fn known_order(stated: Order, summary: &Summary) -> Option<Order> {
     if !stated.is_empty() {
         return Some(stated);
@@ -165,7 +148,6 @@ mod tests {
             [5, 8, 5, 4, 9]
         );
 
-        // The detail `sample` has the calls that count for failure rates. Such an item stays apart.
         let mut early = item(Failure);
         early.0.details.get_or_insert_default().sample = Some(Sample::default());
         assert_eq!(

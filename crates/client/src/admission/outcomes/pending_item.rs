@@ -1,33 +1,4 @@
-//! A report item that is still being filled.
-//!
-//! An *item* is one entry of a report to the cluster, and sums up many calls of one circuit. For
-//! example, it says: 40 successes, then 3 failures of the class `timeout`, and the last reason was
-//! "no answer". [`PendingItem::add`] appends outcomes, and [`PendingItem::into_item`] makes the
-//! message.
-//!
-//! Terms:
-//!
-//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
-//!   to the generation that has admitted it, and only calls of the current one can change the
-//!   state.
-//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
-//!   cluster's permission for one probe.
-//! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
-//!   a class, which ignores its failures or counts them separately.
-//! - The *facts* of a failure are what the client has read from its error, such as a status or a
-//!   code. The cluster uses them to tell a wrong request, such as a 404, from an outage.
-//! - A call is *slow* from the moment at which it passes the policy's `slow_call_duration`, even if
-//!   it never ends.
-//! - A large fleet cannot report every call at once. So each client chooses some calls at random,
-//!   and reports those *sampled* calls at once. Only sampled calls then count for the rule about
-//!   consecutive failures.
-//! - A *summary* has the numbers of successes, failures and other outcomes of a sequence of calls.
-//!
-//! A *stale* item is too old to change the state, and counts only in the circuit's statistics, the
-//! *totals*.
-//!
-//! Two fields have similar names and are unrelated. `sampled` has the sampled calls. `sample` has
-//! the calls from which the cluster computes failure rates, and nothing in it is chosen at random.
+//! A report item that is still being filled. See "Items" in docs/internals/mechanisms.md.
 
 use brama_core::command::{PermitId, ReportItem};
 use brama_core::limits::{MAX_CLASSES, MAX_OUTCOMES};
@@ -48,13 +19,10 @@ pub(in crate::admission) struct PendingItem {
     pub(in crate::admission) permit: Option<PermitId>,
     /// Counts each call once. A slow call counts here as slow, and not as a success or a failure.
     pub(in crate::admission) calls: CallResults,
-    /// Counts each call as the success or failure in which it ends, also a slow call. Without slow
-    /// calls, this equals `calls` and is not sent.
+    /// As `calls`, but a slow call counts by its end. Without slow calls, it is not sent.
     pub(in crate::admission) results: CallResults,
-    /// The summary of the sampled calls. `None`: the client does not sample, so all calls count for
-    /// consecutive failures.
+    /// The sampled calls, which are unrelated to `sample`. `None`: the client does not sample.
     pub(in crate::admission) sampled: Option<Summary>,
-    /// The text of the last failure.
     reason: Option<Reason>,
     /// The longest time to retry that the dependency has stated.
     retry_after_ms: Option<u64>,
@@ -77,24 +45,20 @@ impl PendingItem {
         item
     }
 
-    /// Appends outcomes. With `keeps_order`, the item also lists the order of its successes and
-    /// failures. The cluster needs that if the policy looks at the last N calls.
+    /// `keeps_order`: whether the item lists the order of its successes and failures.
     pub(in crate::admission) fn add(&mut self, outcomes: Outcomes, keeps_order: bool) {
         let has_failures = self.results.summary.failures > 0;
-        // Until the first call that is not sampled, all calls have counted as sampled. So `sampled`
-        // begins with them. `a.then(b)` is the summary of the calls in `a`, followed by those in
-        // `b`.
+        // Until the first call that is not sampled, all calls have counted as sampled.
         if outcomes.is_unsampled {
             self.sampled.get_or_insert(self.results.summary);
         } else if let Some(sampled) = &mut self.sampled {
             *sampled = sampled.then(&outcomes.summary);
         }
-        // The end of a slow call does not enter `calls`, which has that call already as slow.
+        // `calls` has that call already as slow.
         if !outcomes.ends_slow_call {
             add(&mut self.calls, &outcomes, keeps_order);
         }
-        // An ordinary slow call enters `results` later, when it ends. A probe counts as failed as
-        // soon as it is slow, and its end is never reported. So it enters `results` now.
+        // A slow call enters `results` at its end. But the end of a slow probe is never reported.
         if outcomes.summary.slow == 0 || self.permit.is_some() {
             add(&mut self.results, &outcomes, keeps_order);
         }
@@ -112,9 +76,8 @@ impl PendingItem {
         self.retry_after_ms = self.retry_after_ms.max(outcomes.retry_after_ms);
     }
 
-    /// Appends a stale item to this stale one. The totals do not need the order of the calls, so
-    /// the order is dropped. Classes and facts stay as far as they fit, because they say whether a
-    /// failure was a wrong request.
+    /// Appends a stale item to this stale one. The totals need no order. Classes and facts stay as
+    /// far as they fit, because they show wrong requests.
     pub(in crate::admission) fn add_stale(&mut self, later: Self) {
         for (own, later) in [(&mut self.calls, later.calls), (&mut self.results, later.results)] {
             *own = CallResults {
@@ -144,8 +107,7 @@ impl PendingItem {
             && self.facts.len() + later.facts.iter().filter(is_new).count() <= MAX_FACTS
     }
 
-    /// Adds failures to the group with the same class and facts, and moves that group to the end. A
-    /// new group is dropped if the list is full.
+    /// Moves the group of these failures to the end. A new group is dropped if the list is full.
     fn add_facts(&mut self, mut group: Group<Facts>) {
         if let Some(at) = self.group_of(group.class.as_ref(), &group.shared) {
             group.failures += self.facts.remove(at).failures;
@@ -155,7 +117,6 @@ impl PendingItem {
         }
     }
 
-    /// Whether the item lists this class.
     fn names(&self, class: Option<&Name>) -> bool {
         self.results.classes.iter().any(|(known, _)| Some(known) == class)
     }
@@ -169,7 +130,6 @@ impl PendingItem {
         })
     }
 
-    /// Whether the item lists this class already, or has room to list it.
     pub(in crate::admission) fn can_name(&self, class: Option<&Name>) -> bool {
         self.results.classes.len() < MAX_CLASSES || self.names(class)
     }
@@ -180,8 +140,7 @@ impl PendingItem {
         self.facts.len() >= MAX_FACTS && outcomes.facts.as_deref().is_some_and(is_new)
     }
 
-    /// The index of the group with this class and these facts. Two failures belong to one group
-    /// even if their durations or their times to retry differ.
+    /// Failures belong to one group even if their durations or their times to retry differ.
     fn group_of(&self, class: Option<&Name>, facts: &Facts) -> Option<usize> {
         let flags = |facts: &Facts| {
             (
@@ -203,13 +162,11 @@ impl PendingItem {
         })
     }
 
-    /// Whether the item has its calls for failure rates already. No outcome may be added after
-    /// that.
+    /// No outcome may be added to an item with a sample.
     pub(in crate::admission) fn has_sample(&self) -> bool {
         self.calls.sample.is_some() || self.results.sample.is_some()
     }
 
-    /// Makes the message for the cluster.
     pub(in crate::admission) fn into_item(self, name: &CircuitName) -> ReportItem {
         let details = ReportDetails {
             results: (self.results != self.calls).then(|| Box::new(self.results)),
@@ -227,7 +184,7 @@ impl PendingItem {
             generation: self.generation,
             permit: self.permit,
             summary: self.calls.summary,
-            // An error's text can contain secrets, so only its public form leaves the process.
+            // Only the cleaned form leaves the process.
             reason: self.reason.and_then(Reason::into_public),
             metadata: Metadata::new(),
             details: details.boxed(),
@@ -235,12 +192,10 @@ impl PendingItem {
     }
 }
 
-/// Appends outcomes to an item's `calls` or `results`.
 fn add(calls: &mut CallResults, outcomes: &Outcomes, keeps_order: bool) {
     let order = std::mem::take(&mut calls.order);
     if keeps_order {
-        // The list stays empty if the summary alone shows the order, or if the list would be too
-        // long.
+        // It stays empty if the summary shows the order, or if the list would be too long.
         calls.order = joined_order((order, &calls.summary), (Order::default(), &outcomes.summary));
     }
     calls.summary = calls.summary.then(&outcomes.summary);
@@ -249,8 +204,7 @@ fn add(calls: &mut CallResults, outcomes: &Outcomes, keeps_order: bool) {
     }
 }
 
-/// Adds failures to the count of their class. If the list of classes is full, the failures still
-/// count in the summary, but without a class.
+/// If the list of classes is full, the failures count without a class.
 fn add_class(calls: &mut CallResults, class: &Name, failures: u64) {
     if let Some((_, sum)) = calls.classes.iter_mut().find(|(known, _)| known == class) {
         *sum += failures;

@@ -1,20 +1,5 @@
-//! The outcome of a call, in the form in which the client records it for its next report.
-//!
-//! An [`Outcomes`] usually stands for one call. For example, a failure has the reason "HTTP 503",
-//! the class `503`, and a time to retry of 2 s. One value can also stand for many calls that need
-//! no details, such as 1,000 successes.
-//!
-//! Terms:
-//!
-//! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
-//!   a class, which ignores its failures or counts them separately.
-//! - The *facts* of a failure are what the client has read from its error, such as a status or a
-//!   code. The cluster uses them to tell a wrong request, such as a 404, from an outage.
-//! - A call is *slow* from the moment at which it passes the policy's `slow_call_duration`, even if
-//!   it never ends.
-//! - A large fleet cannot report every call at once. So each client chooses some calls at random,
-//!   and reports those *sampled* calls at once. Only sampled calls then count for the rule about
-//!   consecutive failures.
+//! The outcome of a call, or of many without details, as the client records it. See "Items" in
+//! docs/internals/mechanisms.md.
 
 use std::time::Duration;
 
@@ -27,9 +12,7 @@ use crate::outcome::secrets::{Reason, fitting_reason};
 /// The outcomes of one or more calls, with the details of the last failure.
 #[derive(Clone, Debug, Default)]
 pub struct Outcomes {
-    /// The numbers of successes, failures and other outcomes.
     pub(crate) summary: Summary,
-    /// The text that describes the failure. The whole fleet can read it.
     pub(crate) reason: Option<Reason>,
     pub(crate) class: Option<Name>,
     pub(crate) facts: Option<Box<Facts>>,
@@ -39,8 +22,7 @@ pub struct Outcomes {
     pub(crate) may_be_timeout: bool,
     /// Whether this is the end of a call that has already been counted as slow.
     pub(crate) ends_slow_call: bool,
-    /// Whether these calls do not count as sampled, although the client samples calls. False if the
-    /// client does not sample at all.
+    /// Whether the client samples calls, and has not chosen these.
     pub(crate) is_unsampled: bool,
 }
 

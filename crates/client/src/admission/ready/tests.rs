@@ -1,28 +1,4 @@
-//! Tests of `ready_in`, which tells a consumer of a queue how long to pause before its next call.
-//!
-//! An open circuit answers with the rest of its *open period*, the time for which it stays open.
-//! That period is 5 s in these tests. A half-open circuit admits some calls. So does an adaptive
-//! circuit during a *stop*, in which it lets only a trickle through. In both cases, `ready_in` is 0
-//! until the circuit rejects a call. The rejection begins a pause, the *backoff*. It lasts for the
-//! rejection's `retry_after`, but at least 0.5 s and at most 5 s.
-//!
-//! Each test drives one circuit with a clock that it moves: `pass(1000)` lets a second go by. The
-//! numbers in `closed(1, 1)` and `status(state, 2, 2)` are the generation, which rises with each
-//! change of the state, and the revision, which orders the cluster's messages. `admit` and `reject`
-//! begin a call, and assert that decision.
-//!
-//! Terms:
-//!
-//! - A *view* is the cluster's message about one circuit: whether to admit calls, and when to
-//!   report them.
-//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
-//!   cluster's permission for one probe.
-//! - A *hold* makes new calls wait for the cluster's answer, after this client's own failures were
-//!   enough to open the circuit. It is *overdue* if that answer has not come after 1 s.
-//!
-//! - The *offline breaker* is a circuit breaker in this process. It decides while the client is
-//!   *offline*, which means that it cannot reach a working cluster. It also decides during a
-//!   *suspension*, in which the cluster stops this client alone because only its calls fail.
+//! Tests of `ready_in`, with the fixture of [`crate::admission::tests`].
 
 use brama_core::report::Outcome;
 use brama_proto::v1;
@@ -35,8 +11,7 @@ fn ready_ms(circuit: &mut Test) -> u128 {
     circuit.gate.ready_in(circuit.now).as_millis()
 }
 
-/// Sends a view that admits one running call. With `down`, the view is that of a stop. Otherwise it
-/// is that of a limit, with which an adaptive circuit protects an overloaded dependency.
+/// Sends a view that admits one running call: that of a stop if `down`, or else of a limit.
 fn limit(circuit: &mut Test, down: bool, retry_after_ms: u64) {
     let mut view = view(&status(StateName::Closed, 1, 1));
     view.message.report.get_or_insert_default().load = true;

@@ -1,19 +1,5 @@
-//! Asks for a report at once when this client's own calls reach the failure rate that opens the
-//! circuit.
-//!
-//! A client sends *regular* reports about once a second, and *early* ones for urgent outcomes. The
-//! cluster computes rates only from regular reports, because early ones have too many failures. If
-//! the client waited for the next regular report, a dead dependency would get calls for up to a
-//! second more. A breaker in the process would have stopped those calls.
-//!
-//! So the client computes the failure rate of its own recent calls. It looks back as far as the
-//! policy does, and that time is the *window*. When the rate reaches the policy's threshold, the
-//! client sends the regular report at once. For example, the policy opens the circuit at 50 % of at
-//! least 20 calls in 10 s. When 10 of this client's 20 calls have failed, the report goes out.
-//! While the rate stays that high, the client sends at most one such report every 100 ms.
-//!
-//! The *generation* of a circuit is a number that rises with each change of its state. Only the
-//! calls that were admitted in the current generation count.
+//! Asks for a regular report at once when this client's own calls reach the failure rate that opens
+//! the circuit. See "When to report" in docs/internals/mechanisms.md.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -26,24 +12,18 @@ const MIN_INTERVAL: Duration = Duration::from_millis(100);
 /// The window is divided into this many buckets. Old calls leave it one bucket at a time.
 const BUCKETS: u32 = 10;
 
-/// The recent calls of one circuit in this client.
 #[derive(Debug, Default)]
 pub(in crate::admission) struct OwnRate {
-    /// The rate that opens the circuit, the least number of calls for it, and the window. The type
-    /// has its name because a client without a cluster uses the same values. `None`: no rate opens
-    /// the circuit.
+    /// `None`: no rate opens the circuit.
     rules: Option<v1::OfflineRules>,
     generation: u64,
     /// Oldest first.
     buckets: VecDeque<Bucket>,
-    /// When the rate last caused a report.
     reported_at: Option<Instant>,
-    /// Whether the rate has asked for a report. The next report is then a regular one, even if it
-    /// goes out early.
+    /// Whether the next report must be a regular one, even if it goes out early.
     pub(in crate::admission) is_due: bool,
 }
 
-/// The calls in one tenth of the window.
 #[derive(Debug)]
 struct Bucket {
     began: Instant,
@@ -64,7 +44,6 @@ impl OwnRate {
         }
     }
 
-    /// Counts calls that have ended, if they belong to the current generation.
     pub(in crate::admission) fn add(&mut self, generation: Option<u64>, summary: &Summary, now: Instant) {
         let Some(rules) = self.rules.filter(|_| generation == Some(self.generation)) else {
             return;
@@ -142,8 +121,7 @@ mod tests {
         }
         assert!(circuit.take_urgent());
         let items = circuit.report(ReportKind::Early);
-        // An item's field `sample` has the calls that count for rates. Without that field, all
-        // calls in the item's summary count. So these four calls count, as in a regular report.
+        // Without a `sample`, all calls of the summary count for rates, as in a regular report.
         let sample = items[0].details.as_ref().and_then(|details| details.sample);
         assert_eq!(
             (items[0].summary.calls(), sample),
@@ -167,8 +145,7 @@ mod tests {
             rate.add(Some(generation), &Summary::of_failures(1), began + after);
             rate.check(began + after)
         };
-        // The failure of generation 0 does not count. So the fourth failure is the third that
-        // counts, and causes a report. The fifth comes too soon after that report.
+        // The failure of generation 0 does not count, and the fifth comes too soon after a report.
         let is_due = [1, 0, 1, 1, 1].map(|generation| fail(generation, Duration::ZERO));
         assert_eq!(is_due, [false, false, false, true, false]);
         assert!(fail(1, MIN_INTERVAL));

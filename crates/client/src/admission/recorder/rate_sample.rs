@@ -1,36 +1,9 @@
-//! Reports the calls for rates in such a way that the timing of reports does not distort a rate.
+//! Fills the field `sample` of items, so that the timing of reports does not distort a rate.
 //!
-//! A client reports failures at once, in *early* reports. Successes can wait for the *regular*
-//! report, about once a second. If the cluster computed a failure rate from all calls that it has
-//! received, that rate would therefore be too high.
+//! An item has a slow call in `calls` when it becomes slow, and in `results` when it ends. Each of
+//! the two has its own sample.
 //!
-//! So each entry of a report, an *item*, can have a field `sample`. The item's *summary* has the
-//! numbers of its own successes and failures. But if the item has a sample, rates count the sample
-//! instead of the summary. The items of an early report have an empty sample. The next regular
-//! report has a sample with all calls since the previous regular report. For example (S is a
-//! success, F a failure):
-//!
-//! | report | its calls | its sample |
-//! | --- | --- | --- |
-//! | early | S S F | empty |
-//! | early | S F | empty |
-//! | regular | S S | 7 calls, of which 2 have failed |
-//!
-//! Despite its name, this sample has every call. Nothing in it is chosen at random.
-//!
-//! Terms:
-//!
-//! - A *generation* is a number that rises with each change of the circuit's state. A call belongs
-//!   to the generation that has admitted it, and only calls of the current one can change the
-//!   state.
-//! - A *probe* is a call that a half-open circuit admits to test the dependency. A *permit* is the
-//!   cluster's permission for one probe.
-//! - The *class* of a failure is a name such as `timeout` or `503`. A policy can have a *rule* for
-//!   a class, which ignores its failures or counts them separately.
-//!
-//! A call is *slow* once it has run for the policy's `slow_call_duration`. An item counts such a
-//! call twice: in its field `calls` when the call becomes slow, and in its field `results` when the
-//! call ends. Each of these two fields has its own sample.
+//! See "Sampling" in docs/internals/mechanisms.md.
 
 use std::collections::VecDeque;
 
@@ -57,14 +30,12 @@ pub enum ReportKind {
 pub(in crate::admission) struct UnreportedCalls {
     generation: Option<u64>,
     calls: Summary,
-    /// The order of their successes and failures. The cluster needs it if the policy looks at the
-    /// last N calls.
+    /// The order of their successes and failures, for a window of calls.
     order: Order,
 }
 
 impl PendingOutcomes {
-    /// Gives the waiting items their samples, before they are reported. `generation` is the
-    /// circuit's current one.
+    /// Gives the waiting items their samples. `generation` is the circuit's current one.
     pub(in crate::admission) fn add_samples(
         &mut self,
         kind: ReportKind,
@@ -80,11 +51,8 @@ impl PendingOutcomes {
         };
         self.unreported_calls
             .add_samples(items, |item| &mut item.calls, report);
-        // If the policy opens at a number of failures and not at a failure rate, `results` gets no
-        // samples. Such a policy has samples only for its rate of slow calls. With samples in
-        // `results`, the cluster would count failures at the next regular report, and so at another
-        // position among the last N calls. Only the policy shows this case, so the client reads it
-        // here.
+        // A policy with a number of failures and no failure rate has samples only for slow calls.
+        // With samples in `results`, its failures would count at another position of the window.
         let only_counts = view
             .policy()
             .is_some_and(|policy| policy.failure_rate_threshold == 0.0 && policy.failure_count_threshold > 0);
@@ -95,20 +63,17 @@ impl PendingOutcomes {
     }
 }
 
-/// A report whose items get samples.
 #[derive(Clone, Copy)]
 struct SampledReport<'a> {
     kind: ReportKind,
     generation: Option<u64>,
     rules: &'a Rules,
-    /// Whether the sample must list the order of its calls.
     needs_order: bool,
 }
 
 impl UnreportedCalls {
-    /// Adds the calls of the items to `self`, and gives those items empty samples. In a regular
-    /// report, the last item then gets all calls in `self` as its sample. `counted` selects the
-    /// `calls` or the `results` of an item.
+    /// Moves the calls of the items into `self`. In a regular report, the last item gets them all
+    /// as its sample. `counted` selects the `calls` or the `results` of an item.
     fn add_samples(
         &mut self,
         items: &mut VecDeque<PendingItem>,
@@ -123,9 +88,7 @@ impl UnreportedCalls {
                 ..Self::default()
             };
         }
-        // Two kinds of items get no sample. Probes count for no rate. And an item has no generation
-        // if the client did not know it. The cluster counts such an item in its current generation,
-        // as soon as it arrives.
+        // Probes count for no rate, and an item without a generation counts when it arrives.
         for item in items
             .iter_mut()
             .filter(|item| item.permit.is_none() && item.generation.is_some())
@@ -139,8 +102,7 @@ impl UnreportedCalls {
             if summary.sample().calls == 0 {
                 continue;
             }
-            // The empty sample keeps the item's calls out of the rates for now. Those of the
-            // current generation are saved for the next regular report.
+            // The empty sample keeps the calls out of the rates until the next regular report.
             (calls.sample, calls.order) = (Some(Sample::default()), Order::default());
             if is_current {
                 self.add(order, &summary);
@@ -150,8 +112,7 @@ impl UnreportedCalls {
         if report.kind == ReportKind::Early || sample.calls == 0 {
             return;
         }
-        // The sample needs an item that has none yet. The last item can be left over from an
-        // earlier regular report, and then has its own sample.
+        // The last item can be left over from an earlier regular report, with its own sample.
         let is_free = items.back_mut().is_some_and(|item| {
             item.permit.is_none()
                 && item.generation == generation
@@ -160,7 +121,6 @@ impl UnreportedCalls {
         if !is_free {
             items.push_back(PendingItem::new(generation, None, Summary::default().into()));
         }
-        // The order is the stored list, or else follows from the summary. `None`: it is not known.
         let order = known_order(std::mem::take(&mut self.order), &std::mem::take(&mut self.calls));
         if let Some(last) = items.back_mut().map(counted) {
             // A sample that says the same as the summary is left out.
@@ -171,8 +131,7 @@ impl UnreportedCalls {
         }
     }
 
-    /// Appends calls. Keeps only the new ones if the cluster would not accept so many. `a.then(b)`
-    /// is the summary of the calls in `a`, followed by those in `b`.
+    /// Keeps only the new calls if the cluster would not accept so many.
     fn add(&mut self, order: Order, calls: &Summary) {
         if self.calls.then(calls).sample().calls > MAX_OUTCOMES {
             (self.calls, self.order) = Default::default();
@@ -182,8 +141,7 @@ impl UnreportedCalls {
     }
 }
 
-/// Returns the order and the summary of the calls that count for rates. If all failures have
-/// classes that the policy ignores, the failures are left out.
+/// The calls that count for rates: without the failures, if the policy ignores all their classes.
 fn for_rates(calls: &CallResults, rules: &Rules) -> (Order, Summary) {
     let is_ignored = |(class, _): &&(Name, u64)| rules.class(Some(class)).is_some_and(|rule| rule.ignored);
     let ignored: u64 = calls
@@ -219,8 +177,7 @@ mod tests {
     use crate::admission::outcomes::recorded::Outcomes;
     use crate::admission::tests::{Test, closed, status};
 
-    /// For each item of a report: the successes and failures in its summary, and the calls and
-    /// failures in its sample.
+    /// For each item: its successes and failures, and the calls and failures of its sample.
     type Reported = Vec<((u64, u64), Option<(u64, u64)>)>;
 
     fn report(circuit: &mut Test, kind: ReportKind) -> Reported {
@@ -263,8 +220,7 @@ mod tests {
             report(&mut circuit, ReportKind::Regular),
             [((2, 0), Some((7, 2)))]
         );
-        // No early report came before this one. Its sample would equal its summary, and is left
-        // out.
+        // Without an early report before it, the sample equals the summary, and is left out.
         make_calls(&mut circuit, &[Success, Failure, Success]);
         assert_eq!(report(&mut circuit, ReportKind::Regular), [((2, 1), None)]);
 
@@ -284,7 +240,6 @@ mod tests {
         let mut circuit = with_policy(|policy| policy.failure_rate_threshold = 0.5);
         make_calls(&mut circuit, &[Success, Failure]);
         report(&mut circuit, ReportKind::Early);
-        // The circuit has opened and closed again, so its generation is 3 instead of 1.
         let mut next = status(StateName::Closed, 3, 3);
         next.policy.failure_rate_threshold = 0.5;
         circuit.on_status(&next);
@@ -298,8 +253,7 @@ mod tests {
         let mut circuit = with_policy(|policy| policy.failure_rate_threshold = 0.5);
         let mut taken = 0;
         for kind in [ReportKind::Early, ReportKind::Regular] {
-            // A request has room for only one item here, and an item of another generation takes
-            // it.
+            // A batch has room for one item here, and one of another generation takes it.
             circuit
                 .gate
                 .pending
@@ -357,8 +311,7 @@ mod tests {
                 .gate
                 .report_interval()
         };
-        // With a rate, regular reports come ten times in the time over which the rate is computed,
-        // which is the policy's `window`.
+        // With a rate, regular reports come ten times in a window.
         assert_eq!(interval(Window::Ms(1000), 0.5), Some(Duration::from_millis(100)));
         assert_eq!(
             interval(Window::Ms(60_000), 0.5),

@@ -1,15 +1,5 @@
-//! Tests of how the duration of a call changes what it counts as.
-//!
-//! A call is *slow* from the moment at which it has run for the policy's `slow_call_duration`, even
-//! if it never ends. These tests call that duration the *limit*. A slow call counts once in the
-//! circuit's statistics, the *totals*: as slow, and not again at its end.
-//!
-//! A *stall* is a time in which the process did not run. It makes no call slow. A long stall
-//! *excuses* a timeout, which is then ignored instead of counted as a failure. A call that the
-//! program cancels, or *drops*, is ignored too, unless it has run for the setting `drop_limit`.
-//!
-//! Each test drives one circuit with a clock that it moves: `pass(400)` lets 400 ms go by, and
-//! fires the timers. `is_fast` says whether calls pass without being timed.
+//! Tests of how the duration of a call changes what it counts as, with the fixture of
+//! [`crate::admission::tests`]. The *limit* is the policy's `slow_call_duration`.
 
 use brama_core::circuit::StateName;
 
@@ -82,8 +72,7 @@ fn a_change_of_the_limit_applies_to_calls_in_progress() {
 
 #[test]
 fn a_call_that_ends_before_the_timer_fires_is_slow_unless_the_process_has_stalled() {
-    // The call takes 1,500 ms. Without a stall of 600 ms, 900 ms are left, which is below the
-    // limit.
+    // The call takes 1,500 ms, of which a stall of 600 ms leaves less than the limit.
     for (stalled_ms, expected) in [(0, (0, 0, 1)), (600, (1, 0, 0))] {
         let mut circuit = with_limit();
         let call = circuit.admit();
@@ -110,9 +99,7 @@ fn a_dropped_call_fails_after_the_drop_limit() {
 #[test]
 fn a_stall_excuses_a_timeout_only_if_it_took_most_of_the_call() {
     use CallOutcome::{Failure, Ignored};
-    // A timeout is ignored if the wait for the admission took over a tenth of the whole time. It is
-    // also ignored if the wait and the stalls together took over half. Less than 10 ms never count.
-    // Each row has the wait, the stalls and the time after the admission, in milliseconds.
+    // The wait, the stalls and the time after the admission, in milliseconds.
     for (waited, stalled, took, expected) in [
         (0, 600, 3000, Failure),
         (0, 1500, 3000, Failure),
@@ -140,8 +127,7 @@ fn a_stall_excuses_a_timeout_only_if_it_took_most_of_the_call() {
     }
 }
 
-/// The client stops timing a streamed response when its head arrives. The rest of the stream can
-/// take any time.
+/// The client stops timing a streamed response when its head arrives.
 #[test]
 fn a_call_whose_timing_has_stopped_is_slow_only_if_it_was_before() {
     for (head_after_ms, expected) in [(999, (1, 0, 0)), (1001, (0, 0, 1))] {

@@ -1,19 +1,4 @@
-//! Tests of ramps and suspensions, which reject calls although the circuit is closed.
-//!
-//! A *ramp* admits a rising share of the calls after the circuit has closed. A *suspension* stops
-//! one client, because only its calls fail. The cluster names that client by a random id, its
-//! *session*. The tested client has the session `SESSION`. A suspended client rejects its calls for
-//! a time, and then admits one call as a *probe*. If the probe succeeds, the suspension ends.
-//!
-//! The client learns of a suspension in one of two ways. A *view* is the cluster's message that
-//! says whether to admit calls, and can have a suspension. An *event* describes one change, and the
-//! event `ReporterSuspect` lists the suspended sessions as its `suspects`.
-//!
-//! Each test drives one circuit with a clock that it moves: `pass(40)` lets 40 ms go by. The
-//! numbers in `status(state, 1, 2)` are the generation, which rises with each change of the state,
-//! and the revision, which orders the cluster's messages. `is_fast` says whether all calls pass.
-//! `admit` and `reject` begin a call, and assert that decision. `take_urgent` says whether the
-//! client wants to report at once.
+//! Tests of ramps and suspensions, with the fixture of [`crate::admission::tests`].
 
 use brama_core::policy::Expiry;
 use brama_core::report::Outcome;
@@ -102,8 +87,7 @@ fn a_new_suspension_replaces_the_running_one() {
             remaining_ms: Some(ms),
             reason: None,
         });
-        // The view asks for no outcome to be reported at once. So only a probe can cause such a
-        // report.
+        // The view asks for no early report, so only a probe can cause one.
         view.message.report = Some(v1::Reporting::default());
         circuit.update(view, Source::Stream);
     };

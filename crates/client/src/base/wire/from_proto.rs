@@ -155,8 +155,8 @@ pub(crate) fn knows(event: &v1::Event) -> bool {
         && states.iter().all(|state| v1::State::try_from(*state).is_ok())
 }
 
-/// An unknown type becomes `configured` and an unknown cause becomes `request`, as nodes do for
-/// older clients.
+/// An unknown type becomes `configured` and an unknown cause becomes `request`, because a newer
+/// node can have more of both.
 pub(crate) fn event(event: v1::Event) -> Result<Event, Error> {
     let details = convert::event_details(&event);
     let (kind, subkind) = kind(&event)?;

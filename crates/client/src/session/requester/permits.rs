@@ -1,16 +1,5 @@
-//! Asks the cluster for permits.
-//!
-//! A half-open circuit admits only a few calls of the whole fleet, the *probes*, which test the
-//! dependency. For each probe, a client must get a *permit* from the cluster. Usually the call
-//! sends the request itself, with [`send_acquire`], and waits for the answer.
-//!
-//! A cluster can be reachable and still too slow for that. After 3 s without an answer, by default,
-//! the circuit is *offline*: the client decides about its calls alone. It must keep asking, or the
-//! circuit would stay half-open in the cluster. [`ask_in_background`] sends those requests, and no
-//! call waits for them.
-//!
-//! The [`Gate`] of a circuit has its state in this process. It says when to ask, and gets the
-//! answers.
+//! Asks the cluster for permits: for a call that waits, with [`send_acquire`], or in the
+//! background. See "Probes" in docs/internals/mechanisms.md.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
