@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import java.util.concurrent.TimeUnit;
 import brama.client.BramaClient;
 import brama.client.Mode;
 import brama.client.State;
@@ -20,6 +19,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
@@ -76,7 +76,8 @@ class LifecycleTest {
   void onlyAPropertySendsTheTextOfAnError() throws Exception {
     try (var usual = Instance.withoutWeb(Plain.class, ENDPOINTS, "brama.scope=types");
         var texts =
-            Instance.withoutWeb(Plain.class, ENDPOINTS, "brama.scope=texts", "brama.reasons=text")) {
+            Instance.withoutWeb(
+                Plain.class, ENDPOINTS, "brama.scope=texts", "brama.reasons=text")) {
       for (Instance instance : List.of(usual, texts)) {
         instance.breaker("bank").onError(0, TimeUnit.SECONDS, new IllegalStateException("ann"));
         assertTrue(instance.client().flush());
