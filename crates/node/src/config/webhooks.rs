@@ -9,6 +9,7 @@ use http::Uri;
 use ipnet::IpNet;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
+use url::Url;
 
 use super::ConfigError;
 use super::validate::Validator;
@@ -74,24 +75,20 @@ impl Proxy {
     /// The error has no part of the URL.
     fn parse(url: &str) -> Option<Self> {
         let rest = url.strip_prefix("http://")?;
+        // A password can have `/`, `?` and `#` without escapes, which `Url` would take for its end.
         let (credentials, address) = match rest.rsplit_once('@') {
             Some((credentials, address)) => (Some(credentials), address),
             None => (None, rest),
         };
-        let uri: Uri = format!("http://{address}").parse().ok()?;
-        let authority = uri.authority()?;
-        let port = match authority.port_u16() {
-            Some(port @ 1..) => port,
-            None if authority.as_str() == authority.host() => 80,
-            _ => return None,
-        };
+        let url = Url::parse(&format!("http://{address}")).ok()?;
+        let port = url.port_or_known_default().filter(|port| *port > 0)?;
         let basic = |credentials: &str| {
             let mut bytes: Vec<u8> = percent_decode_str(credentials).collect();
             bytes.extend((!credentials.contains(':')).then_some(b':'));
             format!("Basic {}", STANDARD.encode(bytes))
         };
-        (!authority.host().is_empty() && uri.path() == "/" && uri.query().is_none()).then(|| Self {
-            host: authority.host().trim_matches(['[', ']']).to_owned(),
+        (url.path() == "/" && url.query().is_none()).then_some(Self {
+            host: url.host_str()?.trim_matches(['[', ']']).to_owned(),
             port,
             authorization: credentials.map(basic),
         })

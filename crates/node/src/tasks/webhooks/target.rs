@@ -6,6 +6,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use http::Uri;
+use url::{Host, ParseError, Position, Url};
 
 /// The error for a host that a webhook must not reach.
 pub(super) const FORBIDDEN: &str =
@@ -57,33 +58,37 @@ impl Target {
     /// What is wrong with the URL, without any part of it.
     pub(crate) fn parse(url: &str) -> Result<Self, &'static str> {
         const EXPECTED: &str = "must be a URL that begins with http:// or https://";
+        const NO_PORT: &str = "must have a port from 1 to 65535";
+        // `Url` reads a host as resolvers do, so `0xa9fe0001` is an address. But it rewrites a path
+        // as browsers do, and the receiver must get that as it was stored.
         let uri: Uri = url.parse().map_err(|_| EXPECTED)?;
-        let (is_encrypted, default_port) = match uri.scheme_str() {
-            Some("https") => (true, 443),
-            Some("http") => (false, 80),
+        let url = Url::parse(url).map_err(|error| match error {
+            ParseError::InvalidPort => NO_PORT,
+            ParseError::RelativeUrlWithoutBase | ParseError::EmptyHost => EXPECTED,
+            _ => "must have a valid host name or address",
+        })?;
+        let is_encrypted = match uri.scheme_str() {
+            Some("https") => true,
+            Some("http") => false,
             _ => return Err(EXPECTED),
         };
-        let authority = uri
-            .authority()
-            .filter(|authority| !authority.host().is_empty())
-            .ok_or(EXPECTED)?;
-        if authority.as_str().contains('@') {
+        if !url.username().is_empty() || url.password().is_some() {
             return Err("cannot have a user or a password: the receiver can check the signature");
         }
-        let port = match authority.port_u16() {
-            Some(port @ 1..) => port,
-            None if authority.as_str() == authority.host() => default_port,
-            _ => return Err("must have a port from 1 to 65535"),
+        let host = match url.host().ok_or(EXPECTED)? {
+            Host::Domain(name) if !METADATA_NAMES.contains(&name.trim_end_matches('.')) => name.to_owned(),
+            Host::Ipv4(address) if !is_forbidden(address.into()) => address.to_string(),
+            Host::Ipv6(address) if !is_forbidden(address.into()) => address.to_string(),
+            _ => return Err(FORBIDDEN),
         };
-        let host = authority.host().trim_matches(['[', ']']);
-        if is_forbidden_host(host) {
-            return Err(FORBIDDEN);
-        }
         Ok(Self {
             is_encrypted,
-            host: host.to_owned(),
-            port,
-            authority: authority.to_string(),
+            host,
+            port: url
+                .port_or_known_default()
+                .filter(|port| *port > 0)
+                .ok_or(NO_PORT)?,
+            authority: url[Position::BeforeHost..Position::AfterPort].to_owned(),
             path: match uri.query() {
                 Some(query) => format!("{}?{query}", uri.path()),
                 None => uri.path().to_owned(),
@@ -96,15 +101,6 @@ impl Target {
 /// credentials of a machine at some addresses, so one of these refuses the name.
 pub(super) fn are_allowed(resolved: &[SocketAddr]) -> bool {
     !resolved.iter().any(|address| is_forbidden(address.ip()))
-}
-
-fn is_forbidden_host(host: &str) -> bool {
-    let without_zone = host.split('%').next().unwrap_or(host);
-    let name = without_zone.trim_end_matches('.');
-    name.parse().is_ok_and(is_forbidden)
-        || METADATA_NAMES
-            .iter()
-            .any(|known| known.eq_ignore_ascii_case(name))
 }
 
 fn is_forbidden(address: IpAddr) -> bool {
@@ -194,13 +190,58 @@ mod tests {
             "http://example.com:0",
             "http://example.com:65536",
             "http://example.com/a b",
-            "http://169.254.169.254/",
-            "http://[fe80::1]/",
+            "http:example.com",
+            "http:///example.com",
+            "http://example.com\\a",
             "https://[fe80::1%25eth0]/",
-            "https://100.100.100.200/",
-            "https://Metadata.Google.Internal./",
         ] {
             assert!(parts(url).is_err(), "{url}");
+        }
+    }
+
+    #[test]
+    fn the_receiver_gets_the_path_as_it_was_stored() {
+        for (url, authority, path) in [
+            ("HTTPS://Example.com:443/A/../b/%2e", "example.com", "/A/../b/%2e"),
+            (
+                "http://my_host:81//a\\{b}|?c='%2F'&d=[@]",
+                "my_host:81",
+                "//a\\{b}|?c='%2F'&d=[@]",
+            ),
+            ("http://[::1]:81", "[::1]:81", "/"),
+            ("http://127.1/", "127.0.0.1", "/"),
+        ] {
+            let target = Target::parse(url).unwrap();
+            assert_eq!((&*target.authority, &*target.path), (authority, path));
+        }
+    }
+
+    #[test]
+    fn a_metadata_host_is_refused_in_every_spelling() {
+        for host in [
+            "169.254.169.254",
+            "169.254.169.254.",
+            "169.254.43518",
+            "2852039166",
+            "0xA9FEA9FE",
+            "0251.0376.0251.0376",
+            "100.100.100.200",
+            "[fe80::1]",
+            "[FD00:EC2:0::254]",
+            "[::ffff:169.254.169.254]",
+            "[::ffff:a9fe:a9fe]",
+            "Metadata.Google.Internal.",
+            "instance-data:80",
+        ] {
+            let problem = Target::parse(&format!("https://{host}/")).err();
+            assert_eq!(problem, Some(FORBIDDEN), "{host}");
+        }
+        for host in [
+            "169.253.169.254",
+            "169.254.169.254.example.com",
+            "metadata.example",
+        ] {
+            assert!(Target::parse(&format!("https://{host}/")).is_ok(), "{host}");
         }
     }
 }
