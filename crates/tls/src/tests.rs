@@ -132,7 +132,7 @@ async fn a_node_that_allows_plain_connections_finds_out_what_others_speak() {
     refused.read_to_string(&mut answer).await.unwrap();
     assert!(answer.ends_with("use https:// and TLS"), "{answer}");
 
-    // A server without TLS, such as a node of an earlier version, closes the connection.
+    // A server without TLS closes the connection.
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
@@ -288,6 +288,31 @@ async fn clients_accept_nodes_at_any_address_and_other_servers_by_their_name() {
 }
 
 #[test]
+fn pem_files_are_read_as_windows_saves_and_joins_them() {
+    let files = Files::new();
+    let path = files
+        .issue("node", &Identity::node("prod", 1), &[], 5)
+        .certificate;
+    let plain = std::fs::read_to_string(&path).unwrap();
+    let read = |bytes: &[u8]| {
+        std::fs::write(&path, bytes).unwrap();
+        let certificates = crate::files::PemFile::read(&path).and_then(|file| file.certificates());
+        certificates.map_err(|error| error.to_string())
+    };
+    let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+    let expected = read(plain.repeat(2).as_bytes()).unwrap();
+    let windows = format!("\u{feff}{}", plain.replace('\n', "\r\n")).repeat(2);
+    let with_latin_1 = [b"friendlyName: caf\xe9\n", plain.repeat(2).as_bytes()].concat();
+    for bytes in [utf16(&windows), windows.into_bytes(), with_latin_1] {
+        assert_eq!(read(&bytes).as_ref(), Ok(&expected));
+    }
+    let error = read(&utf16(&plain)).unwrap_err();
+    assert!(error.contains("UTF-16 without a byte order mark"), "{error}");
+    let error = read(&expected[0]).unwrap_err();
+    assert!(error.ends_with("has no certificate in PEM format"), "{error}");
+}
+
+#[test]
 fn identities_are_read_as_they_are_written() {
     for uri in ["brama://prod/node/1", "brama://a.b-c_d/client/deploy-1"] {
         assert_eq!(uri.parse::<Identity>().unwrap().to_string(), uri);
@@ -350,7 +375,7 @@ async fn every_connection_shows_its_certificate_again() {
 }
 
 #[tokio::test]
-async fn clients_of_earlier_releases_never_get_the_public_certificate() {
+async fn other_programs_get_the_public_certificate_for_its_names() {
     let files = Files::new();
     let mut own = files.issue(
         "node",
@@ -364,7 +389,7 @@ async fn clients_of_earlier_releases_never_get_the_public_certificate() {
     for (protocols, host, expected) in [
         (&["h2", "http/1.1"][..], "a.example.test", "public"),
         (&["h2", "http/1.1"], "db1.test", "prod"),
-        (&["h2"], "a.example.test", "prod"),
+        (&["h2"], "a.example.test", "public"),
     ] {
         let connection = handshake(&node, &usual_client(&own, protocols), host).await;
         let shown = Identity::of(&connection.peer_certificates().unwrap()[0]).unwrap();
