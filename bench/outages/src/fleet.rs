@@ -51,8 +51,8 @@ pub struct Setup {
     pub lives: Vec<Range<f64>>,
     /// When the node of the leader is killed, in seconds. It stays down.
     pub leader_dies_at: Option<f64>,
-    /// Whether the clients obey only a share, as those of 0.8.0.
-    pub has_released_clients: bool,
+    /// Whether the clients state no times and obey only a share.
+    pub is_share_only: bool,
     /// When a random node is down, in seconds. It returns with an empty controller. The time must
     /// outlast an election, and end before the leader is killed.
     pub restart: Option<Range<f64>>,
@@ -79,7 +79,7 @@ impl Setup {
             policy,
             lives: vec![0.0..f64::INFINITY; processes],
             leader_dies_at: None,
-            has_released_clients: false,
+            is_share_only: false,
             restart: None,
             stall: None,
             nonsense: None,
@@ -92,7 +92,7 @@ pub fn run(scenario: &Scenario, seed: u64, level: FeatureLevel, policy: &Policy)
     let expiry = Expiry::Ms((scenario.parameters.expiry * 1000.0) as u64);
     let setup = Setup {
         level,
-        has_released_clients: scenario.parameters.released_clients,
+        is_share_only: scenario.parameters.share_only,
         ..Setup::new(policy.clone().expiry(expiry), scenario.parameters.replicas)
     };
     let mut world = World::new(scenario.clone(), seed);
@@ -175,7 +175,7 @@ impl Fleet {
         };
         for (index, life) in setup.lives.iter().enumerate() {
             let mut process = Process::new(index, life.end, clock);
-            process.is_released = setup.has_released_clients;
+            process.is_share_only = setup.is_share_only;
             process.nonsense = setup.nonsense.filter(|_| index == 0);
             fleet.log.journal.add_session(process.session(), index);
             fleet.processes.push(process);

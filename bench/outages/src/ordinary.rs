@@ -71,8 +71,8 @@ pub struct Ordinary {
     pub patience: f64,
     /// What is wrong in the reports of the first replica.
     pub nonsense: Option<Nonsense>,
-    /// Whether the clients obey only a share, as those of 0.8.0.
-    pub has_released_clients: bool,
+    /// Whether the clients state no times and obey only a share.
+    pub is_share_only: bool,
     /// Whether the clients see the timeouts. Otherwise they guess them.
     states_timeouts: bool,
     is_nested: bool,
@@ -227,7 +227,7 @@ impl Ordinary {
             busy: 0.0,
             patience: 1.0,
             nonsense: None,
-            has_released_clients: false,
+            is_share_only: false,
             states_timeouts: true,
             is_nested: false,
             parts: 1,
@@ -241,7 +241,7 @@ impl Ordinary {
     pub fn run(&self, seed: u64) -> Served {
         let setup = Setup {
             nonsense: self.nonsense,
-            has_released_clients: self.has_released_clients,
+            is_share_only: self.is_share_only,
             ..Setup::new(Policy::new().adaptive(true), self.replicas)
         };
         let mut run = Run::new(self, seed);

@@ -62,9 +62,9 @@ pub struct Parameters {
     /// Added latency of the slower dependency, as a share of the timeout
     #[arg(long, default_value_t = 0.4, value_parser = share)]
     pub slowdown: f64,
-    /// With --simulated: the clients obey only a share, as those of 0.8.0
+    /// With --simulated: the clients state no times and obey only a share
     #[arg(long)]
-    pub released_clients: bool,
+    pub share_only: bool,
 }
 
 impl Default for Parameters {

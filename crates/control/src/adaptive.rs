@@ -21,7 +21,7 @@
 //! | --- | --- |
 //! | the latency keeps rising | calls take half of their timeout (`queue.rs`) |
 //! | calls get a 429, or suddenly most fail | a few calls are refused (`refusals.rs`) |
-//! | clients before 0.9.0 have slow calls | cut below the answers, then rise slowly (`ramp.rs`) |
+//! | slow calls, and no latency is known | cut below the answers, then rise slowly (`ramp.rs`) |
 //!
 //! The rate is divided so that no client gets more than another that wants more. Each gets its part
 //! as a concurrency limit, which slows it as soon as the answers slow down (`demand.rs`).

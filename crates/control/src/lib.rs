@@ -94,10 +94,12 @@
 //!   evaluation with `schedule`.
 //!
 //! # Terms
+//! docs/internals/mechanisms.md explains samples, suspensions and limits. These terms are the
+//! controller's own:
+//!
 //! | term | meaning |
 //! | --- | --- |
 //! | run | the failures of a client, or of the fleet, since its last success |
-//! | sample | a call that a client reports at once. The protocol calls it *picked* |
 //! | stray failure | a failure of a client that also has successes |
 //! | witness | a client with a failure that counts for the current run of the fleet |
 //! | formula | the computation that moves the rate of an adaptive limit |

@@ -42,8 +42,8 @@ pub(super) struct Process {
     gate: Gate,
     schedule: ReportSchedule,
     life: Life,
-    /// Whether it neither states its load nor obeys a limit, as a client of 0.8.0.
-    pub(super) is_released: bool,
+    /// Whether it neither states its load nor obeys a limit, like a caller of the plain API.
+    pub(super) is_share_only: bool,
     pub(super) nonsense: Option<Nonsense>,
     /// It closes its client at this time, or after its last call. `None`: never.
     closes_at: Option<Instant>,
@@ -82,7 +82,7 @@ impl Process {
             gate: Gate::new(CIRCUIT.clone(), settings, clock.dice.random()),
             schedule: ReportSchedule::new(REPORT_INTERVAL, clock.dice.random()),
             life: Life::Running,
-            is_released: false,
+            is_share_only: false,
             nonsense: None,
             closes_at: lifetime.map(|lifetime| network::instant(clock) + lifetime),
             alarm: Alarm::default(),
@@ -157,7 +157,9 @@ impl Process {
         self.gate.on_time_limit(limit);
         let inside = match clock.outer_call(&request) {
             Some(outer) if outer.is_probe() => Inside::Probe,
-            Some(outer) if !self.is_released && self.gate.shares_slot(outer.generation(), 0) => Inside::Call,
+            Some(outer) if !self.is_share_only && self.gate.shares_slot(outer.generation(), 0) => {
+                Inside::Call
+            }
             _ => Inside::Nothing,
         };
         match self.gate.try_decide(inside, now) {
@@ -257,7 +259,7 @@ impl Process {
     }
 
     fn on_view(&mut self, mut view: v1::CircuitView, source: Source, clock: &Clock<Fleet>) {
-        if self.is_released {
+        if self.is_share_only {
             view.limit = None;
             view.report.iter_mut().for_each(|report| report.load = false);
         }

@@ -118,7 +118,7 @@ fn the_fleet_returns_soon_after_a_dependency_has_thrashed() {
 }
 
 #[test]
-fn clients_that_obey_only_a_share_fare_as_at_level_8() {
+fn a_fleet_without_a_latency_is_limited_by_a_share() {
     let with_limit = adaptive().slow_call_duration(Duration::from_millis(500));
     for (name, policy, good) in [
         ("down", adaptive(), 93.0),
@@ -126,7 +126,7 @@ fn clients_that_obey_only_a_share_fare_as_at_level_8() {
         ("cold", adaptive(), 60.0),
         ("overload", with_limit, 78.0),
     ] {
-        let scenario = named(name).with(|s| s.parameters.released_clients = true);
+        let scenario = named(name).with(|s| s.parameters.share_only = true);
         let (score, _) = run_seeds(4, &scenario, &policy);
         assert!(score.good >= good, "{name}: {score:?}");
     }

@@ -1,4 +1,7 @@
-//! Moves the rate of a fleet whose clients state no times, as those before 0.9.0.
+//! Moves the rate of a fleet whose latency is not known.
+//!
+//! Only deciding clients state times, and only those of calls that they have guarded and that have
+//! succeeded. Callers of the plain API only count their slow calls.
 //!
 //! A queue then shows only in slow calls, or when all calls time out and the fleet stops. So the
 //! rate begins below the capacity, and rises slowly until that happens again.
@@ -50,19 +53,20 @@ fn slow_answers(since: ClusterTime, fleet: &Fleet) -> Option<f64> {
     is_slow.then(|| calls.rate(calls.successes))
 }
 
-/// The limit for the slow calls of several clients.
+/// The limit for the slow calls of reporters without times, if several clients fail too.
 pub(super) fn begin(current: Option<&Limit>, fleet: &Fleet, evaluation: &Evaluation) -> Option<Start> {
     let since = current.map_or(ClusterTime::ZERO, |limit| limit.since);
     let answers = slow_answers(since, fleet).filter(|_| fleet.traffic.latency == 0.0)?;
-    fleet
-        .several_fail(ANSWERS_TIME, ANSWERS_SAMPLES, evaluation)
-        .then(|| Start {
-            formula: Formula::Ramp,
-            rate: OF_ANSWERS * answers,
-            reason: Rule::SlowCalls.with([("answers", answers), ("demand", fleet.demand.total)]),
-            baseline: None,
-            prediction: None,
-        })
+    // The demand of a new fleet is too low. A share that rejects nothing would end the limit, and
+    // this rule would begin it again at once.
+    let rejects_calls = OF_ANSWERS * answers < fleet.demand.total;
+    (rejects_calls && fleet.several_fail(ANSWERS_TIME, ANSWERS_SAMPLES, evaluation)).then(|| Start {
+        formula: Formula::Ramp,
+        rate: OF_ANSWERS * answers,
+        reason: Rule::SlowCalls.with([("answers", answers), ("demand", fleet.demand.total)]),
+        baseline: None,
+        prediction: None,
+    })
 }
 
 /// Lowers the rate while calls are slow, and otherwise raises it. `time`: the seconds since the

@@ -25,7 +25,7 @@ const SHORTEST_PAUSE_MS: u64 = 1;
 /// milliseconds. Decisions for all later pauses would fill the event log.
 const ANNOUNCED_MS: u64 = 60_000;
 /// The number of suspensions for which a circuit stores whole reasons. With all reasons, it would
-/// take 4 MiB, and a node of 0.9.0 could not write its snapshot.
+/// take 4 MiB of memory and of each snapshot.
 const WHOLE_REASONS: usize = 256;
 /// The bytes of a reason that a circuit stores beyond [`WHOLE_REASONS`] suspensions.
 const SHORT_REASON_BYTES: usize = 64;

@@ -287,9 +287,13 @@ impl Fleet {
 
     /// A failure of a caller of the plain API.
     pub(crate) fn fail_without_session(&mut self) {
+        self.report_without_session(Summary::of(Outcome::Failure));
+    }
+
+    pub(crate) fn report_without_session(&mut self, summary: Summary) {
         self.apply(Command::Report(ReportBatch {
             session: None,
-            items: vec![ReportItem::new(self.name.clone(), Summary::of(Outcome::Failure))],
+            items: vec![ReportItem::new(self.name.clone(), summary)],
             is_deciding: false,
             client: None,
         }));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use brama_control::Rule;
 use brama_core::Summary;
 use brama_core::policy::Policy;
 use brama_core::report::Outcome;
@@ -259,7 +260,26 @@ fn a_suspended_client_that_is_left_alone_pages_before_its_run_is_long() {
     assert!(is_stopped(&fleet), "{:?}", fleet.reasons);
 }
 
-/// Clients before 0.9.0 do not say how long their successes take.
+/// No client has had a success, so none has stated how long one takes. The calls are slow from the
+/// first one on, while the demand is not known yet.
+#[test]
+fn slow_calls_of_the_plain_api_limit_a_fleet_without_a_latency() {
+    let is_limited = |slow| {
+        let limit = std::time::Duration::from_millis(500);
+        let mut fleet = Fleet::new(6, Policy::new().adaptive(true).slow_call_duration(limit));
+        for call in 0..300 {
+            fleet.pass(10);
+            let success = Summary::of(Outcome::Success);
+            fleet.report_without_session(Summary { slow, ..success });
+            if call % 10 == 0 {
+                fleet.report_timed(1 + call / 10 % 6, Outcome::Failure, 0);
+            }
+        }
+        fleet.reasons.iter().any(|reason| reason.rule == Rule::SlowCalls)
+    };
+    assert_eq!([0, 1].map(is_limited), [false, true]);
+}
+
 #[test]
 fn a_few_quick_errors_under_a_limit_do_not_stop_clients_without_times() {
     let mut fleet = Fleet::new(6, Policy::new().adaptive(true));
