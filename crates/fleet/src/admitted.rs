@@ -1,23 +1,14 @@
 //! Notices when an adaptive circuit admits more or fewer calls than its clients were told.
 //!
-//! A node tells a client how many calls to admit in a message, the [*view*](crate::view). The node
-//! usually learns from an *event*, the stored record of a change, that clients need a new view. But
-//! the cluster adjusts an overloaded circuit often, and most adjustments have no event. For
-//! example, it lowers the limit from 4 running calls in each client to 3. So the node keeps an
-//! [`Admitted`] with what it has sent. After each decision, it reads another `Admitted` from the
-//! replicated state, and sends views if the two differ.
+//! The node usually learns from an event that clients need a new view. But the cluster adjusts an
+//! overloaded circuit often, and most adjustments have no event. For example, it lowers the limit
+//! from 4 running calls in each client to 3. So the node keeps an [`Admitted`] with what it has
+//! sent. After each decision, it reads another `Admitted` from the replicated state, and sends
+//! views if the two differ.
 //!
-//! # Terms
-//!
-//! - The *share* is the fraction of their calls that clients admit.
-//! - The *limit* says how many calls each client may run at a time.
-//! - A *stop* rejects nearly all calls, because the dependency is down. The few calls that still
-//!   pass are the *trickle*, which looks for the recovery.
-//! - An *exempt* client ignores the share of a stop. The cluster exempts a few healthy clients that
-//!   call rarely, because their successes can show that the stop is wrong.
-//! - A *session* is the random id under which a client sends its reports.
-//! - A parameter `replica` is this node's copy of the replicated state, and not a process of a
-//!   service.
+//! A stop lets only a *trickle* of calls pass, which looks for the recovery. An *exempt* client
+//! ignores the stop. The cluster exempts a few healthy clients that call rarely, because their
+//! successes can show that the stop is wrong.
 
 use brama_core::CircuitName;
 use brama_core::status::shedding::RunningLimit;
@@ -31,11 +22,9 @@ const THIN: f64 = 0.02;
 /// How many calls the clients of a circuit may admit.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Admitted {
-    /// The share that applies without a limit, and to clients before version 0.9.0, which know no
-    /// limits. 1: nothing is rejected.
+    /// The share that applies without a limit. 1: nothing is rejected.
     pub(crate) share: f64,
-    /// The limit, if there is one. It contains its own share, which clients from version 0.9.0 on
-    /// use instead of the field above.
+    /// The limit, if there is one. It has a share of its own, which clients use instead.
     limit: Option<RunningLimit>,
     /// Whether the circuit has stopped the fleet.
     is_stopped: bool,

@@ -9,12 +9,11 @@
 //! *strained*. A circuit is strained in two cases:
 //!
 //! - Its rate of failed or slow calls has reached half of the threshold at which it opens.
-//! - Its *run*, the number of failures in a row, has reached a tenth of the window, and at least 5.
+//! - Its run of failures has reached a tenth of the window, and at least 5.
 //!
 //! For example, a circuit opens at 50 % failures in 100 calls. It is strained at 25 failures in the
 //! window (half of 50), or at 10 in a row (a tenth of 100). The node then asks the clients for the
-//! frequent reports. It does so in a [*view*](crate::view), the message that tells a client whether
-//! to admit calls and when to report them.
+//! frequent reports.
 
 use brama_core::policy::{Window, relevance};
 use brama_core::{CircuitName, Machine};

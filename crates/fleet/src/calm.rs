@@ -1,10 +1,8 @@
 //! Lets the clients of a circuit send fewer reports while none of its calls fail.
 //!
-//! A large fleet cannot report each call at once. So its clients choose some calls at random, the
-//! [*samples*](crate::sampling), and report only those at once. The *share* is the probability of
-//! that choice. Only samples count for the *run*, the failures in a row that open a circuit. They
-//! cost a node 16 to 32 reports a second for a busy circuit, even if no call has failed for days.
-//! But the cluster needs a success only to end a run, and without failures there is no run.
+//! In a large fleet, only [samples](crate::sampling) count for the run of failures. They cost a
+//! node 16 to 32 reports a second for a busy circuit, even if no call has failed for days. But the
+//! cluster needs a success only to end a run, and without failures there is no run.
 //!
 //! So after 10 s without a failure, a circuit becomes *calm*. Its clients sample nothing, and
 //! report each failure at once instead. These failures count for no run, because the successes
@@ -21,18 +19,6 @@
 //! start*: it gets the view first, with a higher share. These clients then sample about as many
 //! failures as all clients would. The other streams follow after 160 ms, unless the circuit has
 //! opened by then.
-//!
-//! # Terms
-//!
-//! - A *view* is the message that tells a client what to do with the calls of one circuit: whether
-//!   to admit them, and when to report their outcomes.
-//! - A *stream* is a request of a client that stays open, so that the node can send each new view
-//!   at once. A [`Feed`] lists the streams of one circuit.
-//! - To *mark* a stream means to note that it needs a new view. The stream sends that view at once,
-//!   or with its next periodic message, the *heartbeat*.
-//! - A *tick* is the periodic work of the node, every 250 ms. A *fast tick* comes every 20 ms.
-//! - A parameter `replica` is this node's copy of the replicated state, and not a process of a
-//!   service.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -230,8 +216,7 @@ fn is_healthy(replica: &impl LocalState, name: &CircuitName) -> bool {
     replica.read(|machine| {
         let is_old = |at| now.since(at) >= SAMPLING_TIME;
         // A client of a calm circuit can be silent for long. The rules allow for that only from
-        // feature level 9 on, which `has_controller` checks. The *feature level* is the version of
-        // the rules and of the storage format that all nodes of the cluster have agreed to use.
+        // feature level 9 on, which `has_controller` checks.
         machine.feature_level().has_controller()
             && !machine.has_suspended_clients(name)
             && machine.status(name).is_some_and(|status| {
@@ -259,9 +244,8 @@ pub(crate) fn is_possible(view: &v1::CircuitView) -> bool {
         && view.classes.values().all(|class| class.hold_after != 1)
 }
 
-/// Corrects an *item*, the part of a report for one circuit, from a client that had the view of a
-/// calm circuit. Its failures must not count as samples, so this function removes them from the
-/// samples.
+/// Corrects an item from a client that had the view of a calm circuit. Its failures must not count
+/// as samples, so this function removes them from the samples.
 ///
 /// They can get there as a *burst*: a client counts all of its failures as samples if they follow
 /// each other within `burst_ms`. A calm view sets `burst_ms` to 0, but a client with a coarse clock

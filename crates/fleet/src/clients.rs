@@ -1,14 +1,12 @@
 //! Counts the clients of this node.
 //!
 //! The more clients a node has, the less often each of them may send a report or get a heartbeat.
-//! These intervals are the [*pace*](crate::pace), and the node needs the number of its clients to
-//! choose them.
+//! So the [pace](crate::pace) needs their number.
 //!
-//! A client is the Brama library in one process. It needs a [*view*](crate::view) of each circuit,
-//! a message that says whether to admit calls. It gets its views in one of two ways:
+//! A client is the Brama library in one process. It gets its views in one of two ways:
 //!
-//! - A *watching* client has a *stream*, a `Watch` request that stays open. It can have several
-//!   streams, for example while it replaces one.
+//! - A *watching* client has a [stream](crate::stream). It can have several, for example while it
+//!   replaces one.
 //! - A *syncing* client has no stream to this node. It gets views in the responses to its reports,
 //!   which are `Sync` requests. The node counts it until it has been silent for a while.
 //!
@@ -16,10 +14,10 @@
 //! two clients. Streams and reports belong together if they state the same `instance`, the name
 //! that a client gives itself.
 //!
-//! This module also notices a client that has *moved* here from another node. A client sends its
-//! reports under a random id, its *session*, and numbers them from 1. So it has moved if the first
-//! report that this node gets has a higher number. For a few seconds, such a client sends a
-//! *backlog* of old calls, which say little about the present.
+//! This module also notices a client that has *moved* here from another node. The reports of a
+//! session are numbered from 1. So it has moved if the first report that this node gets has a
+//! higher number. For a few seconds, such a client sends a *backlog* of old calls, which say little
+//! about the present.
 
 use std::collections::HashMap;
 use std::time::Duration;

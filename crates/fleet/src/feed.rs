@@ -1,35 +1,17 @@
 //! Decides which clients of one circuit need a new view after an event, and how soon.
 //!
-//! A *view* is the message that tells a client what to do with the calls of one circuit: whether to
-//! admit them, and when to report their outcomes. A *stream* is a request of a client that stays
-//! open, so that the node can send each new view at once. A *feed* is one circuit with the streams
-//! that watch it on this node. [`crate::feeds`] has the feeds of all circuits.
+//! A *feed* is one circuit with the streams that watch it on this node. [`crate::feeds`] has the
+//! feeds of all circuits.
 //!
 //! A feed sends nothing. It *marks* a stream, which notes that the stream's view may have changed.
 //! [`Deliver`] says whether the stream *wakes* and sends the view now, or sends it with its next
-//! *heartbeat*, the periodic message that shows that the node is alive. That choice matters with
-//! many streams. With 2,000 of them, an opening wakes all 2,000. The suspension of one failing
-//! client wakes only that client's stream. A reported success usually wakes none.
+//! heartbeat. That choice matters with many streams. With 2,000 of them, an opening wakes all
+//! 2,000. The suspension of one failing client wakes only that client's stream. A reported success
+//! usually wakes none.
 //!
-//! # Terms
-//!
-//! - An *event* records a change of a circuit, such as a reported failure or an opening. The
-//!   cluster numbers its events, and that number is the *revision*.
-//! - A fleet is *large* if more than 8 clients ([`SMALL_FLEET`]) use the circuit on this node.
-//!   Otherwise it is *small*.
-//! - A *run* is the circuit's failures in a row. During a run, the clients of a small fleet must
-//!   report their next success at once, because it ends the run. So they get a view when a run
-//!   begins or ends.
-//! - The clients of a large fleet need no such view. They always report
-//!   [*samples*](crate::sampling) at once, which are randomly chosen calls.
-//! - A circuit is [*calm*](crate::calm) if it has had no failure for a while. It then needs few
-//!   samples or none.
-//! - A *session* is the random id under which a client sends its reports. The cluster names the
-//!   session when it suspends a client.
-//! - The *epoch* counts the changes that concern all circuits, such as a change of the cluster's
-//!   default policy.
-//! - The *feature level* is the version of the rules and of the storage format that all nodes of
-//!   the cluster have agreed to use.
+//! During a run of failures, the clients of a [small fleet](SMALL_FLEET) must report their next
+//! success at once, because it ends the run. So they get a view when a run begins or ends. The
+//! clients of a large fleet need no such view, because they always report their samples at once.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

@@ -1,15 +1,11 @@
 //! Keeps track of which clients watch which circuits, and tells them of changes.
 //!
-//! A *view* is the message that tells a client what to do with the calls of one circuit: whether to
-//! admit them, and when to report their outcomes. A *stream* is a request of a client that stays
-//! open, so that the node can send each new view at once. A node can have 5,000 streams with 200
-//! circuits each. When one circuit opens, its streams must learn of that within milliseconds, and a
-//! slow client must not make the node queue views. So a change takes two steps:
+//! A node can have 5,000 streams with 200 circuits each. When one circuit opens, its streams must
+//! learn of that within milliseconds, and a slow client must not make the node queue views. So a
+//! change takes two steps:
 //!
-//! 1. [`Feeds::read_events`] reads the new events. It finds each circuit's [`Feed`], the list of
-//!    its streams, and *marks* the circuit in them. A mark is one bit, which says that the view may
-//!    have changed. The node *wakes* the stream if the change is urgent. Otherwise the view goes
-//!    with the stream's next periodic message, its *heartbeat*.
+//! 1. [`Feeds::read_events`] reads the new events. It finds each circuit's [`Feed`], which marks
+//!    the circuit in its streams, and wakes them if the change is urgent.
 //! 2. When a stream can send, [`Feeds::take_changes`] builds the current views of its marked
 //!    circuits. So a slow client skips the views in between. Other streams reuse a built view for a
 //!    moment.
@@ -18,21 +14,6 @@
 //! [`Feeds::tick`] adapts the views four times a second. `count_calls` also corrects a report
 //! before it enters the Raft log. Each report needs the lock of [`Feeds`], so nothing here visits
 //! all circuits of all streams.
-//!
-//! # Terms
-//!
-//! - An *event* records a change of a circuit, such as a reported failure or an opening. The
-//!   cluster numbers its events, and that number is the *revision*.
-//! - A parameter `replica` is this node's copy of the replicated state, and not a process of a
-//!   service.
-//! - A *batch* is the content of one report, and an *item* is its part for one circuit.
-//! - A fleet is *large* if more than 8 clients use the circuit on this node.
-//! - A *run* is a circuit's failures in a row. In a large fleet, only [*samples*](crate::sampling)
-//!   count for it. These are randomly chosen calls, which clients report at once. The *share* is
-//!   the probability of that choice.
-//! - A [*calm*](crate::calm) circuit has had no failure for a while, and samples less or nothing.
-//! - An adaptive circuit *sheds* calls while it [admits](crate::admitted) only a part of them. In a
-//!   *stop*, it admits nearly none.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -46,7 +27,7 @@ use brama_core::command::ReportBatch;
 use brama_core::machine::CircuitHealth;
 use brama_core::{CircuitName, Summary};
 use brama_proto::v1;
-use brama_proto::view::{RAISE_SHARE_AFTER_MS, SHEDDING_LEASE_MS, calls_per_pick};
+use brama_proto::view::{RAISE_SHARE_AFTER_MS, calls_per_pick};
 
 use crate::admitted::Admitted;
 use crate::calm::{self, Calm};
@@ -73,10 +54,11 @@ const MAX_SHARED_VIEWS: usize = 1024;
 /// After a change of all policies, streams are woken in steps. One step wakes streams with about
 /// `REFRESH_PAGE` circuits together.
 const REFRESH_PAGE: usize = 2000;
-/// The shortest time for which a circuit counts as [*strained*](crate::call_window). A strained
-/// circuit computes its rates from its last N calls, and is coming close to opening. Its clients
-/// must report more often.
+/// The shortest time for which a circuit counts as [strained](crate::call_window).
 const STRAIN_TIME: Duration = Duration::from_secs(2);
+/// How often the circuits that shed calls are read again, and their streams marked. That forgets
+/// those that have recovered, and lets the heartbeats carry what has changed without an event.
+const SHEDDING_REFRESH: Duration = Duration::from_secs(2);
 /// The memory of one circuit of a stream, in bytes: its entries in the stream, in its feed, and in
 /// the node's list of clients for operators.
 const WATCHED_BYTES: usize = 100;
@@ -99,8 +81,7 @@ pub(crate) struct Feeds {
     watched: usize,
     /// The clients of this node, and the streams of each.
     clients: Clients,
-    /// The calls a second and the share of each circuit. It also lists each circuit's *syncing*
-    /// clients, which report the circuit but have no stream for it.
+    /// The calls a second, the share and the syncing clients of each circuit.
     shares: Shares,
     calm: Calm,
     /// The memory that is reserved for `circuits`, and for the circuits of `streams`.
@@ -113,13 +94,10 @@ pub(crate) struct Feeds {
     strained: HashMap<CircuitName, Instant>,
     /// The circuits that shed calls, with what their streams were told.
     shedding: HashMap<CircuitName, Admitted>,
-    /// When the streams of the circuits that shed calls next get a fresh view. The Rust client of
-    /// version 0.7.0 stops shedding by itself unless its view is renewed. [`SHEDDING_LEASE_MS`] is
-    /// the longest interval of these renewals.
+    /// When the next [`SHEDDING_REFRESH`] is due.
     renews_at: Instant,
-    /// The views that have a *suspension*, which tells one failing client to reject its own calls.
-    /// Each entry is a stream and the position of the circuit in it. The end of a suspension has no
-    /// event, so each tick marks these views again.
+    /// The views that have a suspension. Each entry is a stream and the position of the circuit in
+    /// it. The end of a suspension has no event, so each tick marks these views again.
     suspended: HashSet<(StreamId, usize)>,
     /// The circuits whose feeds keep a view for reuse. Each tick drops these views.
     with_view: HashSet<Arc<CircuitName>>,
@@ -135,7 +113,7 @@ pub(crate) struct Feeds {
     /// The position of the first *observation* that was not read yet. An observation is a note of
     /// the state machine about an applied report or decision, even if that has no event.
     observed: u64,
-    /// Whether this node has a *quorum*: it is in contact with a majority of the cluster.
+    /// Whether this node is in contact with a majority of the cluster.
     has_quorum: bool,
     /// Whether new events have a failure, or change what a client must do. The node then [sends
     /// on](crate::Group::hurry) the reports that it has delayed, because a decision may need them.
@@ -277,7 +255,7 @@ impl Feeds {
         self.clients.crowd(self.streams.len(), self.watched)
     }
 
-    /// The cap on all shares during a *flood*, which is a sudden excess of samples.
+    /// The cap on all shares during a [flood](crate::shares).
     pub(crate) fn flood_share(&self) -> f64 {
         self.shares.flood_share
     }
@@ -566,7 +544,7 @@ impl Feeds {
     /// they enter the Raft log:
     ///
     /// - An item of an adaptive circuit gets `calls_per_pick`, unless its client has stated that.
-    ///   It says for how many calls each sample stands. *Pick* is an older word for a sample.
+    ///   It says for how many calls each sample stands.
     /// - Two kinds of calls are removed from the samples: old calls of a client that has just lost
     ///   its node, and failures that a client has sampled although the circuit was calm.
     pub(crate) fn count_calls(
@@ -734,7 +712,7 @@ impl Feeds {
             is_strained
         });
         if now >= self.renews_at {
-            self.renews_at = now + Duration::from_millis(SHEDDING_LEASE_MS / 2);
+            self.renews_at = now + SHEDDING_REFRESH;
             self.shedding.retain(|name, told| {
                 let Some(feed) = self.circuits.get_mut(name) else {
                     return false;

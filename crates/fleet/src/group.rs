@@ -7,9 +7,8 @@
 //!
 //! An *urgent* report cannot wait, for example because its failure may open a circuit. It joins the
 //! end of the group, and the node proposes the whole group at once. So the reports keep their
-//! order. That order matters for [*samples*](crate::sampling), the randomly chosen calls from which
-//! the cluster counts failures in a row. If sampled failures overtook sampled successes, the
-//! failures would seem to be in a row.
+//! order. That matters for [samples](crate::sampling): if sampled failures overtook sampled
+//! successes, the failures would seem to be in a row.
 //!
 //! A *quiet* report comes from a large fleet in which nothing is failing, so no decision depends on
 //! it. Each quiet report restarts the delay of its group, up to 250 ms in all. This *extra time*

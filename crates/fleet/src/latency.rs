@@ -1,10 +1,9 @@
 //! Notices when the calls of an adaptive circuit become slower.
 //!
-//! The clients of an adaptive circuit report some randomly chosen calls at once. These calls are
-//! the [*samples*](crate::sampling). If no call has failed for a while, the circuit becomes
-//! [*calm*](crate::calm), and its clients send only a quarter of the usual samples. But an overload
-//! begins with slower calls, and not with failures. The cluster limits calls when they take about
-//! half of their timeout, and it needs all samples by then. So a rise of the latency ends the calm.
+//! The clients of a [calm](crate::calm) adaptive circuit send only a quarter of the usual samples.
+//! But an overload begins with slower calls, and not with failures. The cluster limits calls when
+//! they take about half of their timeout, and it needs all samples by then. So a rise of the
+//! latency ends the calm.
 //!
 //! Each report states how long its client's last success took. This module keeps two averages of
 //! these times: the *recent* latency over about 5 reports, and the *usual* latency over about
@@ -56,8 +55,7 @@ impl Latency {
         self.reports >= KNOWN_REPORTS
     }
 
-    /// Adds the duration that `item` states to both averages. An *item* is the part of a report for
-    /// one circuit.
+    /// Adds the duration that `item` states to both averages.
     ///
     /// Returns true if the latency has risen, or if the item has a success but states no duration.
     /// An item is ignored, and the result is false, if it has no success or if its client takes no

@@ -7,20 +7,22 @@
 //! about 30 randomly chosen calls a second at once, all clients together. Each client sums up its
 //! other calls, and reports the sums every 20 s.
 //!
-//! # Terms
+//! docs/internals/mechanisms.md explains views, reports and their items, samples, sessions and
+//! streams, as a client sees them. Each further idea has the module that explains it:
 //!
-//! | term | meaning | module |
-//! | --- | --- | --- |
-//! | report | outcomes of calls, which a client sends in a `Sync` request | `group` |
-//! | event | the record of a change of a circuit, such as a failure or an opening | `feed` |
-//! | view | a message that tells a client whether to admit calls, and when to report | `view` |
-//! | stream | a client's `Watch` request, which stays open and gets each new view | `stream` |
-//! | feed | the list of the streams that want the views of one circuit | `feed`, `feeds` |
-//! | pace | the intervals that a node sets for its clients, such as that of reports | `pace` |
-//! | run | failures in a row. A long enough run opens a circuit | `sampling` |
-//! | sample | a random call that is reported at once, and counts for the run | `sampling` |
-//! | share | the probability with which a client chooses a call as a sample | `shares` |
-//! | calm | said of a circuit without recent failures. It needs few samples or none | `calm` |
+//! | idea | module |
+//! | --- | --- |
+//! | the *feed* of a circuit, and how it *marks* and *wakes* streams | `feed` |
+//! | *watching* and *syncing* clients, and the *backlog* of one that has moved | `clients` |
+//! | the *pace* of reports and heartbeats | `pace` |
+//! | *urgent* and *quiet* reports, and how long they wait | `group` |
+//! | the *share* of the calls that are sampled, and a *flood* of samples | `sampling`, `shares` |
+//! | a *calm* circuit, which needs few samples or none | `calm` |
+//! | a *strained* window of calls | `call_window` |
+//!
+//! A parameter `replica` is this node's copy of the replicated state, and not a process of a
+//! service. A *tick* is the periodic work of the node, every 250 ms. A *fast tick* comes every
+//! 20 ms.
 //!
 //! # From a report to a view
 //!

@@ -1,16 +1,12 @@
 //! The entry point of this crate: [`FleetLogic`] has all that one node decides for its clients.
 //!
-//! A *view* is the message that tells a client what to do with the calls of one circuit: whether to
-//! admit them, and when to report their outcomes. A client sends these outcomes in *reports*, and
-//! the outcomes of one report are its *batch*. The node must answer three questions for each
+//! The outcomes of one report are its *batch*. The node must answer three questions for each
 //! client:
 //!
-//! - **Which view does the client need?** [`FleetLogic::view`] answers that for a single request.
-//!   [`crate::stream`] answers it for a *stream*, a request that stays open and gets each new view.
-//!   The [*feeds*](crate::feeds) are the lists of the streams that watch each circuit.
-//! - **How often may the client report?** The [*pace*](crate::pace) is the set of intervals that
-//!   the node gives its clients. A client also reports some randomly chosen calls at once, the
-//!   *samples*. The [*share*](crate::shares) of a circuit is the probability of that choice.
+//! - **Which view does the client need?** [`FleetLogic::view`] answers that for a single request,
+//!   and [`crate::stream`] for a stream.
+//! - **How often may the client report?** The [pace](crate::pace) has the intervals, and the
+//!   [share](crate::shares) of a circuit says how many calls are reported at once.
 //! - **How long can its report wait?** The node delays reports, so that several fit into one entry
 //!   of the Raft log. [`FleetLogic::on_batch`] chooses the delay.
 //!
@@ -20,18 +16,6 @@
 //!
 //! The logic has no tasks, and gets the time from its caller. So a node runs it in real time, and
 //! `bench/outages` in simulated time.
-//!
-//! # Terms
-//!
-//! - A node has a *quorum* while it is in contact with a majority of the cluster. Without one, its
-//!   state can be outdated, and its streams send no views.
-//! - The *leader* is the node that the cluster has elected to write its replicated log.
-//! - A *session* is the random id under which a client sends its reports.
-//! - A *permit* is the cluster's permission for one probe of a half-open circuit.
-//! - A *revision* numbers the recorded changes of the replicated state, and so says how new a state
-//!   is.
-//! - The *feature level* is the version of the rules and of the storage format that all nodes of
-//!   the cluster have agreed to use.
 
 use std::task::Waker;
 use std::time::Duration;
@@ -135,8 +119,7 @@ impl<S: LocalState> FleetLogic<S> {
         }
         let mut pace = self.pace.lock();
         // `crowd` has the numbers of clients and streams. `flood_share` is the cap on all shares
-        // while too many samples arrive. A *calm* circuit has had no failure for a while, so its
-        // clients can report less often.
+        // while too many samples arrive. The clients of calm circuits can report less often.
         (pace.crowd, pace.flood_share) = (feeds.crowd(), feeds.flood_share());
         pace.has_calm = feeds.has_calm();
         result

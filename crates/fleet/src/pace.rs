@@ -6,26 +6,12 @@
 //! 12 s. These intervals are the *pace*, which each response carries. A *small* fleet, of up to 8
 //! clients ([`SMALL_FLEET`]), is not slowed down.
 //!
+//! A *regular report* has the summed outcomes of a client's calls. Outcomes that can open a circuit
+//! are reported at once, whatever the pace. In a [flood](crate::shares), the pace also has a
+//! `max_share`, which caps the share of each circuit.
+//!
 //! This module also chooses how long the node [delays](crate::group) a report, so that several
 //! reports fit into one entry of the Raft log.
-//!
-//! # Terms
-//!
-//! - A *regular report* has the summed outcomes of a client's calls. Outcomes that can open a
-//!   circuit are reported at once, whatever the pace.
-//! - A *stream* is a client's open request, over which it gets the changes of its circuits. An idle
-//!   stream gets *heartbeats*, which show that the node is alive. A client without a stream is a
-//!   *syncing* client, and learns of changes from the responses to its reports (`Sync`).
-//! - A *permit* allows one probe of a half-open circuit. Clients ask for it again and again.
-//! - A *sample* is a [randomly chosen call](crate::sampling) that a client reports at once. In a
-//!   *flood*, more reports with samples arrive than the node wants. The pace then has a
-//!   `max_share`, the highest probability with which a client may sample a call.
-//! - A [*calm*](crate::calm) circuit has had no failure for a while. Its clients report each
-//!   failure at once, and sample little or nothing.
-//! - A *quiet* report comes from a large fleet in which nothing is failing, so no decision depends
-//!   on it.
-//! - A node has a *quorum* while it is in contact with a majority of the cluster. A client that is
-//!   told of a lost quorum moves to another node.
 
 use std::time::Duration;
 

@@ -1,18 +1,12 @@
 //! The arithmetic of sampling: how many samples a node wants, and how many calls they stand for.
 //!
-//! A circuit opens after some failures in a row, counted over all its clients. A large fleet cannot
-//! report each call at once. If it reported only its failures at once, stray failures would seem to
-//! be in a row. Take 10,000 calls a second, of which 0.1 % fail. That is 10 failures a second. So
-//! five failures arrive within half a second, before the successes between them.
+//! "Sampling" in docs/internals/mechanisms.md explains why a large fleet samples its calls. With
+//! 10,000 calls a second and a share of 0.002, a fleet sends 20 samples a second. A share that is
+//! too high costs more reports, and one that is too low delays an opening. Neither makes a wrong
+//! opening more likely.
 //!
-//! So each client chooses some of its calls at random, both successes and failures, and reports
-//! them at once. These calls are the *samples*, and only they count as "in a row". The *share* is
-//! the probability with which a client samples a call. At a share of 0.002, that fleet sends
-//! 10,000 * 0.002 = 20 samples a second. A share that is too high costs more reports, and one that
-//! is too low delays an opening. Neither makes a wrong opening more likely.
-//!
-//! [`crate::shares`] keeps the share of each circuit, and uses the functions here. An *item* is the
-//! part of a report for one circuit. Two of its methods have similar names:
+//! [`crate::shares`] keeps the share of each circuit, and uses the functions here. Two methods of
+//! an item have similar names:
 //!
 //! - `item.sampled()` returns its samples.
 //! - `item.summary.sample()` returns the counts for the failure rate. These include the calls that
@@ -30,9 +24,9 @@ pub(crate) const BUSY_SAMPLES: f64 = 160.0;
 /// The samples a second that a node wants for all quiet circuits together. A quiet circuit has no
 /// more calls than it needs samples.
 pub(crate) const QUIET_SAMPLES: f64 = 320.0;
-/// The most samples a second of all circuits together during a *flood*, in which more samples
-/// arrive than the two budgets above allow. If the shares give more than this, [`flood_share`] caps
-/// all shares.
+/// The most samples a second of all circuits together during a flood, in which more samples arrive
+/// than the two budgets above allow. If the shares give more than this, [`flood_share`] caps all
+/// shares.
 const MAX_SAMPLES: f64 = 1000.0;
 /// By chance, a client can make more calls for one sample than its share lets one expect.
 /// [`stated_calls`] believes at most this many times the expected number.

@@ -1,9 +1,9 @@
 //! Measures the calls of each circuit, and chooses which share of them its clients sample.
 //!
-//! A [*sample*](crate::sampling) is a randomly chosen call that a client reports at once. Only
-//! samples count for failures in a row. Too many samples overload the node, and too few delay an
-//! opening. So a node wants `16 + clients / 24` samples a second of each circuit, and at most 32.
-//! The *share* is the probability of sampling a call that gives this number.
+//! Too many [samples](crate::sampling) overload the node, and too few delay an opening. So a node
+//! wants `16 + clients / 24` samples a second of each circuit, and at most 32. The *share* is the
+//! probability of sampling a call that gives this number. A syncing client always samples. A client
+//! with a stream samples if the circuit is adaptive, or has more than [`SMALL_FLEET`] clients.
 //!
 //! For example, a circuit with 24 clients wants 16 + 1 = 17 samples a second. At 1,700 calls a
 //! second, its share is 17 / 1,700 = 0.01. At 10 calls a second, every call is needed, and the
@@ -13,17 +13,9 @@
 //! calls than it wants samples, and a *busy* one has more. The two kinds have separate budgets, so
 //! a busy circuit never lowers the share of a quiet one.
 //!
-//! [`Shares::tick`] adapts the shares four times a second, and each such step is a *tick*. In a
-//! *flood*, a circuit suddenly gets far more samples than it wants. [`Shares::count`] then lowers
-//! its share without waiting for the tick.
-//!
-//! # Terms
-//!
-//! - A *stream* is a client's open request, over which the node tells it of changes at once.
-//! - A *syncing* client has no stream for a circuit, and only sends reports. It always samples its
-//!   calls. A client with a stream samples if the circuit is adaptive or its fleet is large.
-//! - A fleet is *large* if more than 8 clients ([`SMALL_FLEET`]) use the circuit on this node.
-//! - An *item* is the part of a report for one circuit.
+//! [`Shares::tick`] adapts the shares four times a second. In a *flood*, a circuit suddenly gets
+//! far more samples than it wants. [`Shares::count`] then lowers its share without waiting for the
+//! tick.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -166,9 +158,8 @@ impl Shares {
     /// The calls that the client of an item wanted to make, including the rejected ones.
     ///
     /// Usually the node estimates the calls from the samples. That gives too few while a circuit
-    /// rejects calls, or while it is [*calm*](crate::calm), which means that it samples less
-    /// because nothing fails. The node then counts this number instead, so that the share is right
-    /// when normal sampling resumes.
+    /// rejects calls, or while it is [calm](crate::calm). The node then counts this number instead,
+    /// so that the share is right when normal sampling resumes.
     pub(crate) fn wanted_calls(&self, item: &ReportItem, now: Instant) -> f64 {
         let rate = self.calls(&item.name, now);
         // One item can sum up the calls of a long time. The bound keeps it from distorting the

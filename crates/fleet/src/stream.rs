@@ -1,19 +1,15 @@
 //! Produces the messages of one stream: changed views, and heartbeats between them.
 //!
-//! A [*view*](crate::view) tells a client whether to admit the calls of one circuit, and when to
-//! report them. A *stream* is a client's `Watch` request, which stays open and gets each new view.
-//! The client must also notice a dead node. So an idle stream gets a *heartbeat*, a message without
-//! views. Each message also has the [*pace*](crate::pace), the intervals that the node sets for its
-//! clients, including that of the heartbeats.
+//! A stream is a client's `Watch` request. The client must notice a dead node, so an idle stream
+//! gets a *heartbeat*, a message without views. Each message also has the [pace](crate::pace).
 //!
 //! For example, a client watches 40 circuits. A message has at most 16 views, so the stream begins
 //! with at least three messages (16 + 16 + 8). All but the last of them have the flag `more`.
 //! Heartbeats follow. When one circuit opens, [`crate::feeds`] wakes the stream, and its next
 //! message has that one view.
 //!
-//! Each message says whether the node has a *quorum*, which is contact with a majority of the
-//! cluster. Without one, the node's state can be outdated, so it sends no views. The cluster
-//! numbers the changes of its circuits. That number is the *revision*, and says how new a view is.
+//! Each message says whether the node has a quorum. Without one, the node's state can be outdated,
+//! so it sends no views.
 //!
 //! This module does no I/O. The node calls [`FleetLogic::next_message`] whenever the connection can
 //! take a message.

@@ -1,8 +1,6 @@
 //! Builds the view of a circuit for the clients of this node, and remembers which view each has.
 //!
-//! A *view* is the message that tells a client what to do with the calls of one circuit: admit
-//! them, reject them, or ask the cluster for permission to probe. It also says when to report their
-//! outcomes. A view is made in three steps:
+//! A view is made in three steps:
 //!
 //! 1. [`brama_proto::view`] derives a view from the replicated state.
 //! 2. [`build`] adds the [`Context`], which only this node knows. The resulting [`View`] serves all
@@ -13,31 +11,6 @@
 //!
 //! For example, 100 clients watch a circuit, and the cluster suspends one of them. Only that
 //! client's view changes, and gets a new tag. The other 99 get no message.
-//!
-//! # Terms
-//!
-//! - A *stream* is a request of a client that stays open, so that the node can send each new view
-//!   at once.
-//! - A *session* is the random id under which a client sends its reports.
-//! - A *suspension* tells one failing client to reject its own calls. It names the client's
-//!   session.
-//! - An adaptive circuit *stops* the fleet when the dependency is down, and then admits only a few
-//!   calls. Some healthy clients are [*exempt*](crate::admitted) from the stop, so that their
-//!   successes can show that the stop is wrong.
-//! - A large fleet cannot report each call at once. So each client reports only
-//!   [*samples*](crate::sampling) at once, which are randomly chosen calls. The `share` in the
-//!   reporting part of a view is the probability of that choice.
-//! - A circuit is [*calm*](calm) if it has had no failure for a while. It then needs few samples or
-//!   none.
-//! - A *window of calls* has the last N calls of a circuit, from which the cluster computes its
-//!   failure rate. The window is [*strained*](call_window) if the circuit is coming close to
-//!   opening. Clients must then report more often.
-//! - An *event* records a change of a circuit, such as a reported failure or an opening. The
-//!   cluster numbers its events, and that number is the *revision*.
-//! - The *feature level* is the version of the rules and of the storage format that all nodes of
-//!   the cluster have agreed to use.
-//! - A parameter `replica` is this node's copy of the replicated state, and not a process of a
-//!   service.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -253,8 +226,7 @@ impl View {
     }
 
     /// The view for the client with these sessions, if that client is suspended. A suspension
-    /// counts only if it has the view's *generation*, a number that grows with each change of the
-    /// circuit's state.
+    /// counts only if it has the view's generation.
     fn suspended(
         &self,
         replica: &impl LocalState,
@@ -279,7 +251,7 @@ impl View {
 
 /// Whether a client with this view has nothing to send at once but samples. The view must ask for
 /// no report of each failure, slow call or `retry_after`, nor for rates. It must have no probes,
-/// and no *ramp*, which admits only a part of the calls.
+/// and no ramp.
 fn has_only_samples(view: &v1::CircuitView) -> bool {
     let is_sampled = |report: v1::Reporting| {
         report.share.is_some()

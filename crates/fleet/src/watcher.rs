@@ -1,11 +1,9 @@
 //! Remembers for one stream which of its circuits need a new view.
 //!
-//! A [*view*](crate::view) is the message that tells a client whether to admit the calls of a
-//! circuit, and when to report them. A *stream* is a client's open request, over which it gets the
-//! views of the circuits that it watches. A queue of views would grow without limit for a slow
-//! client. So a [`Watcher`] has only one bit for each circuit, its *mark*. When a circuit changes,
-//! the node [sets its mark](crate::feeds) in each stream that watches it. When the stream can send,
-//! it takes the marks and builds the current views.
+//! A queue of views would grow without limit for a slow client. So a [`Watcher`] has only one bit
+//! for each circuit, its mark. When a circuit changes, its [feed](crate::feed) sets the mark in
+//! each stream that watches it. When the stream can send, it takes the marks and builds the current
+//! views.
 //!
 //! For example, a circuit opens, becomes half-open and closes while a client's connection is
 //! blocked. That sets the same bit three times, and the client then gets one view, of the closed
@@ -24,8 +22,7 @@ use crate::view::Known;
 pub(crate) enum Deliver {
     /// At once: the task that sends the messages of the stream is woken.
     Now,
-    /// With the stream's next message. At the latest, that is its *heartbeat*, the periodic message
-    /// that shows that the node is alive.
+    /// With the stream's next message. At the latest, that is its heartbeat.
     WithHeartbeat,
 }
 
@@ -44,8 +41,7 @@ pub(crate) struct Watcher {
     /// The client of the stream. A client has two streams while it replaces one.
     pub(crate) client: ClientId,
     /// The last sessions of the client, as far as this node knows them. The newest is at the end. A
-    /// *session* is the random id under which a client reports. The cluster names it when it
-    /// suspends the client.
+    /// suspension names a session.
     pub(crate) sessions: Vec<u128>,
     pub(crate) circuits: Box<[Watched]>,
     /// The circuits whose views may have changed.

@@ -37,5 +37,5 @@ pub const VOCABULARY: u32 = 5;
 pub const DESCRIPTORS: &[u8] = include_bytes!("generated/brama.v1.binpb");
 
 /// A header of the response to `Circuits.GetConfig`: `1` if the cluster serves `brama.v1.Fleet`,
-/// `0` if its feature level is still too low. Nodes before 0.7 send none.
+/// `0` if its feature level is still too low.
 pub const FLEET_HEADER: &str = "brama-fleet";

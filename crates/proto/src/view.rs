@@ -1,7 +1,7 @@
 //! Turns a circuit and its policy into what a client must do. See `docs/internals/protocol.md`.
 //!
 //! Nodes send these views. The Rust client makes them for its fake cluster, and from the statuses
-//! of nodes that send none.
+//! in responses.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -38,9 +38,6 @@ const RAISED_SHARE: f64 = 16.0;
 const MIN_SUSPENDED_REPORT_MS: u32 = 500;
 /// The length of a ramp that stands for a constant share, in milliseconds.
 const ENDLESS_RAMP_MS: u64 = 30 * 24 * 3600 * 1000;
-/// The ramp in the status of a shedding circuit is renewed this often, in milliseconds. It ends
-/// after two to three times that, so the Rust client of 0.7.0 recovers without a cluster.
-pub const SHEDDING_LEASE_MS: u64 = 4000;
 
 /// The classes that are wrong requests whatever their code is. A 400 can also be a revoked key.
 #[rustfmt::skip]
@@ -137,7 +134,7 @@ pub fn of_machine(
     let mut view = match machine.status(name).zip(machine.available(name, now)) {
         Some((status, availability)) => v1::CircuitView {
             reason: availability.reason.as_deref().map(str::to_owned),
-            status: Some(status_message(&status, now)),
+            status: Some((&status).into()),
             rejection: (status.obeyed_shedding())
                 .and_then(|_| machine.health(name)?.rejection(now))
                 .map(|rejection| {
@@ -164,20 +161,6 @@ pub fn of_machine(
         revision: machine.revision(),
         ..view
     }
-}
-
-/// The Rust client of 0.7.0 reads a ramp from the status, and keeps it without a cluster. It gets
-/// one that stays at its minimum until a lease ends.
-fn status_message(status: &CircuitStatus, now: ClusterTime) -> v1::Circuit {
-    let Some(shedding) = status.obeyed_shedding() else {
-        return status.into();
-    };
-    let leases = shedding.since.ms_until(now) / SHEDDING_LEASE_MS + 3;
-    let mut status = status.clone();
-    status.changed_at = shedding.since.plus_ms(leases * SHEDDING_LEASE_MS);
-    status.ramp_ends_at = Some(status.changed_at.plus_ms(1));
-    status.policy.ramp_min = shedding.share();
-    (&status).into()
 }
 
 /// The view of a registered circuit, without `name`, `tag`, `revision`, `reason`, `suspension`,

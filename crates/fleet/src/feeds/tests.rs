@@ -1,17 +1,11 @@
 //! Tests which views a node sends to its clients, and how it counts their reports.
 //!
-//! A *view* is the message that tells a client what to do with the calls of one circuit: whether to
-//! admit them, and when to report their outcomes. A *stream* is a request of a client that stays
-//! open, so that the node can send each new view at once. [`Feeds`] knows the streams of a node,
-//! and decides which of them need a view. Each test has one circuit in a real state machine
-//! ([`Node`]), and calls `Feeds` as a node would, with a supplied time.
+//! Each test has one circuit in a real state machine ([`Node`]), and calls [`Feeds`] as a node
+//! would, with a supplied time.
 //!
-//! A large fleet cannot report each call at once. So its clients report only
-//! [*samples*](crate::sampling) at once, which are randomly chosen calls. The *share* is the
-//! probability of that choice. The tests check three things:
+//! The tests check three things:
 //!
-//! - **A new limit of an adaptive circuit reaches the streams.** The node usually learns of a
-//!   change from an *event*, the stored record of that change. A new limit has none.
+//! - **A new limit of an adaptive circuit reaches the streams**, although it has no event.
 //! - **A sample stands for the right number of calls.** At a share of 0.25, it stands for 1 / 0.25
 //!   = 4 calls.
 //! - **A circuit without failures becomes [*calm*](crate::calm).** It then asks for no samples,

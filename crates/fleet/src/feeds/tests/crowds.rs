@@ -1,14 +1,9 @@
 //! Tests that a node with a *crowd*, which means many clients, gets by with fewer messages, but
 //! never hides an outage or an overload.
 //!
-//! A *view* is the message that tells a client what to do with the calls of one circuit: whether to
-//! admit them, and when to report their outcomes. A *stream* is a request of a client that stays
-//! open, so that the node can send each new view at once. Each test has one circuit, nearly always
-//! adaptive, with 20 to 1,100 streams.
+//! Each test has one circuit, nearly always adaptive, with 20 to 1,100 streams.
 //!
-//! A crowd cannot report each call at once. So its clients report only [*samples*](crate::sampling)
-//! at once, which are randomly chosen calls. A view has the *share*, the probability of that
-//! choice. The tests check four behaviours of the node:
+//! The tests check four behaviours of the node:
 //!
 //! - An adaptive circuit becomes [*calm*](crate::calm) when nothing has failed for a while, and
 //!   then keeps only a quarter of its samples. Its view asks clients to report each failure at once
@@ -17,9 +12,8 @@
 //!   costs a view for each stream.
 //! - A client that has lost its node brings a *backlog* of old calls to this node. These calls do
 //!   not count as samples.
-//! - A stopped circuit lets a *trickle* of calls pass. If the trickle only becomes a little
-//!   thinner, the node *wakes* no stream, which means that it sends no view at once. The view goes
-//!   with each stream's next periodic message, its *heartbeat*.
+//! - If the trickle of a stop only becomes a little thinner, the node wakes no stream. The view
+//!   goes with each stream's next heartbeat.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::task::Wake;
