@@ -213,9 +213,8 @@ groups:
         labels: { severity: warning }
         annotations: { summary: "{{ $labels.instance }} records no history: {{ $labels.state }}" }
       # The start of the last 14 days of a certificate, or of the last quarter of a shorter life.
-      # Nodes before 0.11 state only the end.
       - record: instance:brama_certificate_warning_time:seconds
-        expr: brama_certificate_warning_time_seconds > 0 or (brama_certificate_expiry_time_seconds > 0) - 14 * 86400
+        expr: brama_certificate_warning_time_seconds > 0
       # Then nobody can connect. See security.md.
       - alert: BramaCertificateExpires
         expr: brama_certificate_expiry_time_seconds - time() and instance:brama_certificate_warning_time:seconds < time()

@@ -63,7 +63,7 @@ const CAUSES = [
   ["BramaNearLimit", { '1 brama_circuits{state="closed"}': 95, [`1 ${LIMIT}`]: 100 }, { '1 brama_circuits{state="closed"}': 500, [`1 ${LIMIT}`]: 1000 }],
   ["BramaNearLimit", { "1 brama_subscribers": 95 }],
   ["BramaDescriptors", { "1 process_open_fds": 95, "1 process_max_fds": 100 }],
-  ["BramaSecurityWarning", { "1 brama_security_warnings": 1, "1 brama_certificate_expiry_time_seconds": 90_000_000 }],
+  ["BramaSecurityWarning", { "1 brama_security_warnings": 1, "1 brama_certificate_warning_time_seconds": 90_000_000 }],
   ["BramaWebhookFailing", { '1 brama_webhooks{state="failing"}': 1 }],
   ["BramaWebhookMissed", { "1 brama_webhook_missed_total": `0+1x${TIME}` }],
 ];
@@ -121,7 +121,7 @@ test("a node that is out of date neither hides an alert nor causes one", (t) => 
     [`2 ${FORCED}`]: 1,
     [`2 ${INCIDENT.replace("pay", "recovered")}`]: 0,
     "2 brama_security_warnings": 1,
-    "2 brama_certificate_expiry_time_seconds": 90_000_000,
+    "2 brama_certificate_warning_time_seconds": 90_000_000,
     "2 brama_timer_overdue_seconds": 600,
     '2 brama_webhooks{state="failing"}': 1,
     '2 brama_raft_peer_silence_seconds{peer="1"}': 600,

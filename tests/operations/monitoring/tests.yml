@@ -15,6 +15,10 @@ tests:
         values: "0x20"
       - series: 'brama_certificate_expiry_time_seconds{instance="10.0.0.2:7401", job="brama"}'
         values: "1209600x20"
+      - series: 'brama_certificate_warning_time_seconds{instance="10.0.0.1:7401", job="brama"}'
+        values: "0x20"
+      - series: 'brama_certificate_warning_time_seconds{instance="10.0.0.2:7401", job="brama"}'
+        values: "1x20"
     alert_rule_test:
       - alertname: BramaNodesDiffer
         eval_time: 1m
@@ -172,13 +176,18 @@ tests:
       - { series: 'brama_security_warnings{cluster="token", instance="1"}', values: "0x20 1x20" }
       - { series: 'brama_security_warnings{cluster="token", instance="2"}', values: "0x20 1x20" }
       - { series: 'brama_certificate_expiry_time_seconds{cluster="token", instance="1"}', values: "90000000x40" }
+      - { series: 'brama_certificate_warning_time_seconds{cluster="token", instance="1"}', values: "88790400x40" }
       - { series: 'brama_certificate_expiry_time_seconds{cluster="token", instance="2"}', values: "90000000x40" }
+      - { series: 'brama_certificate_warning_time_seconds{cluster="token", instance="2"}', values: "88790400x40" }
       - { series: 'brama_security_warnings{cluster="both", instance="3"}', values: "1x20 2x20" }
       - { series: 'brama_certificate_expiry_time_seconds{cluster="both", instance="3"}', values: "604800x40" }
+      - { series: 'brama_certificate_warning_time_seconds{cluster="both", instance="3"}', values: "1x40" }
       - { series: 'brama_security_warnings{cluster="certificate", instance="4"}', values: "1x40" }
       - { series: 'brama_certificate_expiry_time_seconds{cluster="certificate", instance="4"}', values: "604800x40" }
+      - { series: 'brama_certificate_warning_time_seconds{cluster="certificate", instance="4"}', values: "1x40" }
       - { series: 'brama_security_warnings{cluster="plain", instance="5"}', values: "2x40" }
       - { series: 'brama_certificate_expiry_time_seconds{cluster="plain", instance="5"}', values: "0x40" }
+      - { series: 'brama_certificate_warning_time_seconds{cluster="plain", instance="5"}', values: "0x40" }
     alert_rule_test:
       - { alertname: BramaSecurityWarning, eval_time: 20m }
       - alertname: BramaSecurityWarning
