@@ -1,22 +1,21 @@
 import brama.client.BramaClient;
 import brama.client.Failure;
 import brama.client.HttpResponses;
-import java.lang.reflect.Proxy;
+import brama.client.Outcome;
+import brama.client.Policy;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.concurrent.atomic.AtomicInteger;
 import java.util.logging.Logger;
 import okhttp3.ResponseBody;
 import org.apache.hc.core5.http.message.BasicClassicHttpResponse;
 import org.apache.http.HttpVersion;
 import org.apache.http.message.BasicHttpResponse;
 import org.postgresql.ds.PGSimpleDataSource;
-import org.springframework.http.HttpStatus;
 import org.springframework.http.ResponseEntity;
-import org.springframework.http.client.ClientHttpResponse;
 import org.springframework.jdbc.core.simple.JdbcClient;
 
 /** Checks the rule and the warnings for the results of real libraries. Nothing connects. */
@@ -34,48 +33,31 @@ final class ResultChecks {
     for (int status : List.of(403, 404)) {
       responses(status, "Age").forEach(each -> expect(null, HttpResponses.failureOf(each), each));
     }
-    checkWarnings();
-    checkGetters();
+    checkOutcomes();
   }
 
-  /** Only the rule may call this getter, which waits for the answer in Spring's default client. */
-  private static void checkGetters() {
-    var calls = new AtomicInteger();
-    Object response =
-        Proxy.newProxyInstance(
-            ResultChecks.class.getClassLoader(),
-            new Class<?>[] {ClientHttpResponse.class},
-            (proxy, method, arguments) -> {
-              calls.incrementAndGet();
-              return method.getName().equals("getStatusCode") ? HttpStatus.BAD_GATEWAY : null;
-            });
-    try (var client = BramaClient.builder().standalone(true).build()) {
-      client.circuit("lazy").call(() -> response);
-    }
-    expect(0, calls.get(), "calls of getters");
-    expect(true, HttpResponses.isFailure(response), "the rule");
-  }
-
-  private static void checkWarnings() {
+  private static void checkOutcomes() {
+    var outcomes = new ArrayList<Outcome>();
     var warnings = new CopyOnWriteArrayList<String>();
     Logger logger = Logger.getLogger("brama");
     logger.setFilter(line -> !warnings.add(line.getMessage()));
-    List<Object> busy = responses(503, "Age");
-    try (var client =
-        BramaClient.builder().standalone(true).timeout(Duration.ofMinutes(1)).build()) {
+    var builder = BramaClient.builder().standalone(true).timeout(Duration.ofMinutes(1));
+    try (var client = builder.onCall((name, outcome, took) -> outcomes.add(outcome)).build()) {
+      var plain = client.circuitBuilder("plain").policy(Policy.empty().maxAttempts(100)).build();
       var ruled = client.circuitBuilder("ruled").judgeResult(result -> null).build();
-      responses(404, "Age").forEach(each -> client.circuit("missing").call(() -> each));
-      busy.forEach(each -> ruled.call(() -> each));
-      busy.forEach(each -> client.circuit("loud").call(() -> each));
-      client
-          .circuit("loud")
-          .call(() -> JdbcClient.create(new PGSimpleDataSource()).sql("SELECT 1").query());
+      for (int status : List.of(200, 404, 429, 503)) {
+        for (Object response : responses(status, "Age")) {
+          expect(response, plain.call(() -> response), response);
+          expect(status < 429 ? Outcome.SUCCESS : Outcome.FAILURE, outcomes.remove(0), response);
+          ruled.call(() -> response);
+          expect(Outcome.SUCCESS, outcomes.remove(0), response);
+        }
+      }
+      plain.call(() -> JdbcClient.create(new PGSimpleDataSource()).sql("SELECT 1").query());
+      expect(Outcome.IGNORED, outcomes.remove(0), "a query");
     }
     logger.setFilter(null);
-    expect(
-        busy.size() + 1L,
-        warnings.stream().filter(line -> line.contains("loud returns")).count(),
-        warnings);
+    expect(1L, warnings.stream().filter(line -> line.contains(" returns ")).count(), warnings);
   }
 
   private static List<Object> responses(int status, String header) {

@@ -23,10 +23,7 @@ public non-sealed interface Call extends Admission, AutoCloseable {
   /** Ends the call as a success. */
   Outcome succeed();
 
-  /**
-   * Is {@link #succeed}, with {@link ClientBuilder#warnUnseen a warning} for unfinished work, and
-   * for an HTTP response with a status from 500.
-   */
+  /** Is {@link #succeed}, with {@link ClientBuilder#warnUnseen a warning} for unfinished work. */
   default Outcome succeedWith(@Nullable Object result) {
     return succeed();
   }
@@ -58,10 +55,15 @@ public non-sealed interface Call extends Admission, AutoCloseable {
   /** Ends the call as {@link Circuit#call} does after this error, which need not be a failure. */
   Outcome endWith(Throwable error);
 
+  /** Ends the call as {@link Circuit#call} does after this result, such as an HTTP response. */
+  default Outcome endWithResult(@Nullable Object result) {
+    return succeedWith(result);
+  }
+
   /** Ends a call that says nothing about the dependency. */
   Outcome ignore();
 
-  /** Ends a call that its caller has given up: ignored, or a timeout after the drop limit. */
+  /** Ends a call that its caller has given up: ignored, or a timeout if it has hung. */
   Outcome cancel();
 
   /** Ends the call without counting it, for {@link Circuit#pastCall}. A probe is ignored. */

@@ -81,10 +81,8 @@ public final class CircuitBuilder extends FailureOptions<CircuitBuilder> {
   }
 
   /**
-   * Returns the failure that a result stands for, or null for a success. By default, only an {@code
-   * HttpResponse} of the JDK with 429 or a status from 500 is a failure, and for an adaptive
-   * circuit a 403 with {@code Retry-After}. A null result succeeds. {@link HttpResponses#failureOf}
-   * is a rule for other HTTP libraries.
+   * Returns the failure that a result stands for, or null for a success. It replaces the client's
+   * rules for HTTP responses and queries. A null result succeeds.
    */
   public CircuitBuilder judgeResult(Function<Object, @Nullable Failure> judge) {
     judgeResult = judge;

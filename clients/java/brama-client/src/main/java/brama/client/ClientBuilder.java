@@ -100,7 +100,10 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
     return this;
   }
 
-  /** Sets whether declared policies replace those that older processes of the service declared. */
+  /**
+   * Sets whether declared policies replace those that older processes of the service declared. By
+   * default they do if the program states its {@link #service}.
+   */
   public ClientBuilder followDeployment(boolean on) {
     options.followDeployment = on;
     return this;
@@ -129,7 +132,7 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
 
   /**
    * Sets whether the client warns, once for each type, of a result whose end it cannot see, such as
-   * the stream of a model, and of a status from 500 that counts as a success. It does by default.
+   * the stream of a model. It does by default.
    */
   public ClientBuilder warnUnseen(boolean on) {
     options.warnUnseen = on;

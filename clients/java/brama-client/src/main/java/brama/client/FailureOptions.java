@@ -37,7 +37,10 @@ public abstract sealed class FailureOptions<B> permits ClientBuilder, CircuitBui
     return self();
   }
 
-  /** Makes a call that is cancelled or interrupted after this time a timeout. Off by default. */
+  /**
+   * Makes a call that is cancelled or interrupted after this time a timeout, and ignores an earlier
+   * one. By default, the client tells a hang by the durations of the circuit's successes.
+   */
   public B dropLimit(Duration limit) {
     dropLimit = Checks.positive("dropLimit", limit);
     return self();

@@ -4,13 +4,9 @@ import brama.client.internal.outcome.Responses;
 import org.jspecify.annotations.Nullable;
 
 /**
- * A ready rule for the responses of the JDK, OkHttp, Retrofit, Feign, Apache's HttpClient, Spring
- * and JAX-RS. It reads only the status and the headers, and needs none of these libraries.
- *
- * <pre>{@code
- * brama.circuitBuilder("stock").judgeResult(HttpResponses::failureOf)
- * CircuitBreakerConfig.custom().recordResult(HttpResponses::isFailure)
- * }</pre>
+ * Reads the responses of the JDK, OkHttp, Retrofit, Feign, Apache's HttpClient, Spring and JAX-RS.
+ * A circuit judges these by itself, so this class is for a program's own rule that adds to that. It
+ * reads only the status and the headers, and needs none of these libraries.
  */
 public final class HttpResponses {
 

@@ -11,7 +11,6 @@ import brama.client.internal.admission.Gate;
 import brama.client.internal.api.Client;
 import brama.client.internal.base.Clock;
 import brama.client.internal.outcome.FailureKind;
-import brama.client.internal.outcome.Results;
 import brama.client.internal.session.Gates;
 import brama.client.junit.BramaExtension;
 import com.sun.net.httpserver.HttpServer;
@@ -444,7 +443,7 @@ final class CallsTest {
       assertEquals(List.of(Outcome.SUCCESS, Outcome.FAILURE), outcomes);
       assertEquals(
           new Failure("HTTP status 503", "503", Duration.ofSeconds(7)),
-          Results.failureOf(response));
+          HttpResponses.failureOf(response));
     } finally {
       server.stop(0);
     }
@@ -463,7 +462,7 @@ final class CallsTest {
               .sendAsync(request.build(), HttpResponse.BodyHandlers.discarding());
       try (Socket socket = server.accept()) {
         socket.getOutputStream().write(answer.getBytes(StandardCharsets.US_ASCII));
-        assertEquals(Duration.ofSeconds(7), Results.failureOf(response.get()).retryAfter());
+        assertEquals(Duration.ofSeconds(7), HttpResponses.failureOf(response.get()).retryAfter());
       }
     }
   }

@@ -293,6 +293,23 @@ final class ClusterTest {
   }
 
   @Test
+  void aBurstOfNamesLosesNoOutcome() {
+    try (BramaClient client = patient().reportInterval(HOUR).build()) {
+      var gates = ((Client) client).runtime.gates;
+      client.circuit("first of a burst").run(() -> {});
+      for (int name = 0; name < 5100; name++) {
+        // Without a handle, nothing registers the circuit.
+        gates.use(new CircuitName("burst", "c" + name));
+      }
+      System.gc();
+      gates.forgetUnused();
+      assertTrue(client.flush());
+      assertEquals(0, client.health().dropped());
+      assertEquals(1, client.circuit("first of a burst").status().join().successes());
+    }
+  }
+
+  @Test
   void aLowFeatureLevelCausesAWarningWithTheCommand() throws Exception {
     var node = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
     node.createContext(

@@ -66,7 +66,11 @@ public final class Driver {
                   "ages_outcomes",
                   "causes",
                   "fan_out",
-                  "inside"));
+                  "inside",
+                  "responses",
+                  "abandoned",
+                  "default_follow",
+                  "wrong_requests"));
       case "create" -> create(command);
       case "register" -> register(command);
       case "calls" -> answer = makeCalls(command);
@@ -139,7 +143,10 @@ public final class Driver {
           };
     }
     boolean follows = command.is("follow_deployment");
-    CircuitBuilder builder = circuit(command).followDeployment(follows);
+    CircuitBuilder builder = circuit(command);
+    if (command.has("follow_deployment")) {
+      builder.followDeployment(follows);
+    }
     Circuit circuit =
         (options.map().isEmpty() && !follows ? builder : builder.policy(policy)).build();
     // As in most programs, the background registers a policy that no cluster refuses.
@@ -238,10 +245,17 @@ public final class Driver {
   private void end(Json command) {
     Call call = calls.remove(command.text("call"));
     Duration wait = command.has("retry_after_ms") ? time(command, "retry_after_ms") : null;
+    int status = (int) command.integer("status", 0);
     switch (command.text("outcome", "")) {
       case "success" -> call.succeed();
-      case "failure" ->
+      case "failure" -> {
+        if (command.has("status")) {
+          call.endWith(new StatusException(status));
+        } else {
           call.fail(new Failure(command.text("reason", ""), command.text("class"), wait));
+        }
+      }
+      case "response" -> call.endWithResult(new CannedResponse(status, Map.of()));
       case "cancelled" -> call.close();
       default -> call.ignore();
     }
@@ -253,5 +267,19 @@ public final class Driver {
 
   private static Duration time(Json json, String field) {
     return Duration.ofMillis(json.integer(field, 0));
+  }
+
+  /** Has the getter of Spring's and of the AWS SDK's errors. */
+  @SuppressWarnings("serial")
+  private static final class StatusException extends RuntimeException {
+    private final int statusCode;
+
+    StatusException(int statusCode) {
+      this.statusCode = statusCode;
+    }
+
+    public int getStatusCode() {
+      return statusCode;
+    }
   }
 }

@@ -1,6 +1,7 @@
 package brama.client;
 
 import static brama.client.internal.base.Clock.MILLI;
+import static java.util.stream.Collectors.toSet;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -13,6 +14,9 @@ import java.nio.file.Path;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.function.Supplier;
+import java.util.function.UnaryOperator;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -50,6 +54,30 @@ final class SettingsTest {
                   () -> with(variables.toArray(String[]::new)).assemble());
           assertTrue(error.getMessage().contains(part), error.getMessage());
         });
+  }
+
+  private static Set<String> followingOf(
+      ClientBuilder builder, UnaryOperator<CircuitBuilder> options) {
+    var unstarted = builder.stream(false).assemble();
+    try (unstarted) {
+      var gate = unstarted.runtime.gates.use(new CircuitName("", "a")).gate();
+      options.apply(unstarted.circuitBuilder("a")).build();
+      var fields = gate.get(() -> gate.registration.wanted(false, true)).object("register").map();
+      return fields.keySet().stream().filter(key -> key.startsWith("follow")).collect(toSet());
+    }
+  }
+
+  @Test
+  void aDeclaredPolicyOfAStatedServiceFollowsByDefault() {
+    UnaryOperator<CircuitBuilder> declare = circuit -> circuit.policy(Policy.empty());
+    Supplier<ClientBuilder> named = () -> with("SERVICE=shop", "TIMEOUT=1ms");
+    assertEquals(Set.of("follow_by_default"), followingOf(named.get(), declare));
+    assertEquals(Set.of("follow"), followingOf(named.get().followDeployment(true), declare));
+    assertEquals(Set.of(), followingOf(named.get().followDeployment(false), declare));
+    assertEquals(
+        Set.of(), followingOf(named.get(), each -> declare.apply(each).followDeployment(false)));
+    assertEquals(Set.of(), followingOf(named.get(), each -> each));
+    assertEquals(Set.of(), followingOf(with("TIMEOUT=1ms"), declare));
   }
 
   @Test

@@ -2,14 +2,7 @@ package brama.client;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import com.sun.net.httpserver.HttpServer;
 import java.io.InputStream;
-import java.lang.reflect.Proxy;
-import java.net.InetSocketAddress;
-import java.net.URI;
-import java.net.http.HttpClient;
-import java.net.http.HttpRequest;
-import java.net.http.HttpResponse;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
@@ -61,50 +54,6 @@ final class WarningsTest {
         List.of(start + Chunks.class.getName(), start + FutureTask.class.getName()),
         warningsWith(Map.of()));
     assertEquals(List.of(), warningsWith(Map.of("BRAMA_WARN_UNSEEN", "0")));
-  }
-
-  @Test
-  void onlyAStoredStatusWarns() throws Exception {
-    var calls = new ArrayList<String>();
-    Object mock =
-        Proxy.newProxyInstance(
-            getClass().getClassLoader(),
-            new Class<?>[] {HttpResponse.class},
-            (proxy, method, arguments) -> calls.add(method.getName()) ? 503 : 0);
-    HttpResponse<Void> real = unavailable();
-    var lines = new CopyOnWriteArrayList<String>();
-    Logger logger = Logger.getLogger("brama");
-    logger.setFilter(
-        line -> !(line.getMessage().contains("of stored") && lines.add(line.getMessage())));
-    try (BramaClient client = BramaClient.builder().variables(Map.of()).standalone(true).build()) {
-      client.circuit("stored").acquire().succeedWith(mock);
-      assertEquals(List.of(), calls);
-      client.circuit("stored").acquire().succeedWith(real);
-    } finally {
-      logger.setFilter(null);
-    }
-    assertEquals(
-        List.of("a call of stored returns " + real.getClass().getName()),
-        lines.stream().map(line -> line.split(",")[0]).toList());
-    assertEquals(503, HttpResponses.statusOf(mock));
-  }
-
-  private static HttpResponse<Void> unavailable() throws Exception {
-    HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
-    server.createContext(
-        "/",
-        exchange -> {
-          exchange.sendResponseHeaders(503, -1);
-          exchange.close();
-        });
-    server.start();
-    try {
-      var uri = URI.create("http://127.0.0.1:" + server.getAddress().getPort());
-      return HttpClient.newHttpClient()
-          .send(HttpRequest.newBuilder(uri).build(), HttpResponse.BodyHandlers.discarding());
-    } finally {
-      server.stop(0);
-    }
   }
 
   @Test

@@ -38,7 +38,7 @@ final class Outcomes {
   private final Events events;
   private final Probes probes;
 
-  /** The program has a rule for results, so a response that succeeds needs no warning. */
+  /** The program has a rule for results, which replaces that of the client. */
   private final boolean hasResultRule;
 
   /** The longest hold. Null if the thresholds of the configuration are not the circuit's. */
@@ -115,6 +115,10 @@ final class Outcomes {
       @Nullable Duration pause) {
     Call call = find(given, took).took(took);
     Phase phase = tracker.current();
+    Outcome judged = failure == null ? judge(call, result) : null;
+    if (judged == Outcome.FAILURE) {
+      failure = new ResultRecordedAsFailureException(name, result);
+    }
     if (phase.isObserved() && events.hasConsumers()) {
       events.publish(
           failure == null
@@ -123,11 +127,12 @@ final class Outcomes {
     }
     // The client is before the meter, so that a report that the meter causes has this call.
     Outcome outcome;
-    if (pause != null && phase.state() == State.CLOSED) {
+    if (judged != null) {
+      outcome = judged;
+    } else if (pause != null && phase.state() == State.CLOSED) {
       outcome = call.fail(new Failure("transitionOnResult asks for a pause", null, pause));
     } else if (failure == null) {
-      boolean isAccepted = hasResultRule && Results.of(result).isResponse();
-      outcome = isAccepted ? call.succeed() : call.succeedWith(result);
+      outcome = call.succeedWith(result);
     } else if (failure instanceof ResultRecordedAsFailureException) {
       // The error's message has the result, which is not for the whole fleet.
       Failure recorded = Failure.of("recordResult counts the result as a failure");
@@ -158,6 +163,12 @@ final class Outcomes {
       tracker.askForVerdict();
       tracker.onHold(phase.meter());
     }
+  }
+
+  /** Lets the client end a call that has returned a response or a query. Else returns null. */
+  private @Nullable Outcome judge(Call call, @Nullable Object result) {
+    Results kind = hasResultRule ? Results.PLAIN : Results.of(result);
+    return kind.isResponse() || kind == Results.QUERY ? call.endWithResult(result) : null;
   }
 
   private boolean isOwnRejection(Throwable error) {

@@ -88,18 +88,19 @@ class SdksTest {
   }
 
   @Test
-  void aReturned503WarnsOnlyWithoutARule() {
+  void aReturned503FailsUnlessTheProgramHasARule() throws Exception {
     var busy = ResponseEntity.status(503).build();
-    try (var logs = new Logs()) {
-      breaker("missing", Sharing.SHARED).executeSupplier(ResponseEntity.notFound()::build);
-      CircuitBreaker unruled = breaker("unruled", Sharing.SHARED);
-      config.recordResult(result -> false);
-      breaker("lenient", Sharing.SHARED).executeSupplier(() -> busy);
-      unruled.executeSupplier(() -> busy);
-      unruled.executeSupplier(() -> busy);
-      assertTrue(client.flush());
-      assertEquals(1, logs.count("unruled returns"));
-    }
+    CircuitBreaker unruled = breaker("unruled", Sharing.SHARED);
+    config.recordResult(result -> false);
+    CircuitBreaker lenient = breaker("lenient", Sharing.SHARED);
+    unruled.executeSupplier(ResponseEntity.notFound()::build);
+    assertEquals(busy, unruled.executeSupplier(() -> busy));
+    lenient.executeSupplier(() -> busy);
+    assertTrue(client.flush());
+    assertEquals(1, unruled.getMetrics().getNumberOfFailedCalls());
+    assertEquals(1, Cluster.status("sdks", "unruled").failures());
+    assertEquals(1, Cluster.status("sdks", "unruled").successes());
+    assertEquals(0, Cluster.status("sdks", "lenient").failures());
   }
 
   private CircuitBreaker breaker(String name, Sharing sharing) {

@@ -55,6 +55,9 @@ public abstract class CallState {
   /** The place in {@link RunningCalls}. An int would enlarge each ticket. */
   short cell = NO_CELL;
 
+  /** The status of a response from 400 to 499 that counts as a success, or 0. */
+  short clientError;
+
   /** The duration that the program has stated, or -1. */
   long stated = -1;
 

@@ -45,6 +45,7 @@ public final class Gate extends GateState {
   public final Registration registration = new Registration(this, this::setView);
   public final HeardMode heard = new HeardMode(this, this::setView);
   public final Readiness readiness = new Readiness(this, lane, probes, registration, heard);
+  final AbandonedCalls abandoned = new AbandonedCalls(context.stalls);
   final Advice advice = new Advice();
   final Backlog backlog = new Backlog();
 

@@ -43,9 +43,6 @@ public abstract class GateState {
 
   public volatile Reporting report = Reporting.of(Json.EMPTY);
 
-  /** About when a call last succeeded. The real time can be a little later, never earlier. */
-  volatile long succeededAt = -NEVER;
-
   /** When the last {@linkplain CallState#isStray stray} call has failed. */
   volatile long strayFailedAt = -NEVER;
 
@@ -105,6 +102,11 @@ public abstract class GateState {
     return suspended || context.status.isAlone()
         ? OfflineChoice.LOCAL
         : context.settings.onUnreachable;
+  }
+
+  /** Returns whether the circuit is adaptive, by its view or else by the declared policy. */
+  boolean isAdaptive() {
+    return report.load() || view.declaresAdaptive;
   }
 
   boolean admitsAll(long now) {

@@ -137,7 +137,9 @@ public final class Load {
     // A success that takes longer than the guessed timeout shows that the guess is wrong. So each
     // success is measured while there is a guess.
     boolean guesses = timedOut > 0 && timeout == 0;
-    if (outcome == Outcome.SUCCESS && (timed < TIMED || guesses || current().nextInt(TIMED) == 0)) {
+    if (outcome == Outcome.SUCCESS
+        && ticket.clientError == 0
+        && (timed < TIMED || guesses || current().nextInt(TIMED) == 0)) {
       timed = Math.min(timed + 1, TIMED);
       long took = Math.max(ticket.duration(Clock.read()), 1000);
       success = took;

@@ -4,6 +4,8 @@ import static brama.client.internal.base.Clock.NEVER;
 import static brama.client.internal.base.Clock.SECOND;
 
 import brama.client.Outcome;
+import brama.client.State;
+import brama.client.internal.admission.view.View.Admit;
 import java.util.ArrayList;
 import java.util.List;
 
@@ -14,6 +16,8 @@ import java.util.List;
 public final class Probes {
   /** A probe can hang, so it is forgotten after this time, unless siblings still wait for it. */
   static final long TIMEOUT = 30 * SECOND;
+
+  private static final int MAX_QUERIES_NOT_RUN = 3;
 
   private static final class Probe {
     final CallState ticket;
@@ -48,6 +52,9 @@ public final class Probes {
 
   /** When a call was last rejected because it could not be the probe. */
   private long rejectedAt = -NEVER;
+
+  /** The tests of the dependency in a row that have returned a query without running it. */
+  private int queriesNotRun;
 
   /** See {@link #widen}. */
   private volatile boolean wide;
@@ -137,6 +144,26 @@ public final class Probes {
         probe.siblings.onRejected(now);
       }
     }
+  }
+
+  /**
+   * Notes that a call has returned a query that has not run, and returns whether it counts as a
+   * success. A program that makes only such calls would never end an outage otherwise.
+   */
+  boolean onQueryNotRun(CallState ticket) {
+    OfflineBreaker breaker = gate.breaker;
+    boolean tests =
+        ticket.probe
+            || (breaker != null
+                ? breaker.state != State.CLOSED
+                : gate.view.down || gate.view.admit == Admit.ASK);
+    queriesNotRun = tests ? queriesNotRun + 1 : 0;
+    return queriesNotRun >= MAX_QUERIES_NOT_RUN;
+  }
+
+  /** Notes a success or a failure. */
+  void onCounted() {
+    queriesNotRun = 0;
   }
 
   void onClosed() {

@@ -41,7 +41,8 @@ public final class Recorder {
   }
 
   /** One call, or many successes from the lane. {@code permit} is "" unless it is a probe's. */
-  private record Calls(Origin origin, String permit, boolean wasSlow, long count) {}
+  private record Calls(
+      Origin origin, String permit, boolean wasSlow, long count, int clientError) {}
 
   public final Outcomes outcomes = new Outcomes();
 
@@ -113,7 +114,7 @@ public final class Recorder {
       long time = Math.max(Math.min(gate.context.stalls.tickedAt, Clock.read()), recoveredAt);
       outcomes.expire(oldBefore(time));
       offlineCalls.addSuccesses(count);
-      countResult(new Calls(lane.origin, "", false, count), null, 1, time);
+      countResult(new Calls(lane.origin, "", false, count, 0), null, 1, time);
     }
   }
 
@@ -125,7 +126,7 @@ public final class Recorder {
   /** Gives an unused permit back, by reporting it as ignored. */
   public void returnPermit(Origin origin, String permit) {
     if (!permit.isEmpty()) {
-      record(new Calls(origin, permit, false, 1), Kind.IGNORED, null, Clock.read());
+      record(new Calls(origin, permit, false, 1, 0), Kind.IGNORED, null, Clock.read());
     }
   }
 
@@ -174,7 +175,9 @@ public final class Recorder {
       }
       return Outcome.IGNORED;
     }
-    if (failure != null) {
+    probes.onCounted();
+    boolean fails = failure != null && !isExcused(failure);
+    if (failure != null && fails) {
       ticket.onFailed(now);
       gate.rejections.onFailure(failure, now);
       offlineCalls.onFailure(now);
@@ -185,13 +188,14 @@ public final class Recorder {
     if (!wasSlow || ticket.permit.isEmpty()) {
       countResult(call, failure, draw, now);
     }
-    if (breaker != null && isLocalProbe && failure != null) {
+    if (breaker != null && isLocalProbe && failure != null && fails) {
       View.Rules rules = gate.view.offline;
       long until = breaker.inherited ? gate.own.retryAt(rules, now) : now + rules.open();
       breaker.open(failure.reason(), until);
-    } else if (breaker != null && failure == null && breaker.period.equals(ticket.period)) {
+    } else if (breaker != null && !fails && breaker.period.equals(ticket.period)) {
       // A probe of this half-open period closes the breaker, even if another has replaced it.
       breaker.close();
+      gate.own.close();
       runs.clear();
       gate.suspended = false;
       recoveredAt = now;
@@ -240,7 +244,8 @@ public final class Recorder {
 
   private Calls callOf(CallState ticket, boolean wasSlow) {
     boolean old = ticket.permit.isEmpty() && wasInterrupted(ticket);
-    return new Calls(old ? Origin.TOTALS : ticket.origin, ticket.permit, wasSlow, 1);
+    return new Calls(
+        old ? Origin.TOTALS : ticket.origin, ticket.permit, wasSlow, 1, ticket.clientError);
   }
 
   /** A call during which the process has paused says nothing about the dependency. */
@@ -261,6 +266,14 @@ public final class Recorder {
         || (lost >= LEAST_LOST_TIME && lost > whole / 2);
   }
 
+  /** Returns whether the failure is a wrong request that the offline breaker does not count. */
+  private boolean isExcused(Cause failure) {
+    return gate.breaker != null
+        && gate.isAdaptive()
+        && !gate.view.hasStatedRule(failure.errorClass())
+        && failure.isWrongRequest();
+  }
+
   private void countSlow(CallState ticket, long now) {
     outcomes.expire(oldBefore(now));
     record(callOf(ticket, false), Kind.SLOW, null, now);
@@ -279,6 +292,10 @@ public final class Recorder {
     boolean sampled = !report.samples() || !calls.permit.isEmpty() || draw < share;
     Item item = record(calls, kind, failure, now);
     item.sampled.add(kind, sampled ? calls.count : 0, "");
+    if (failure == null && calls.clientError != 0) {
+      item.addClientErrors(calls.clientError, calls.count);
+    }
+    boolean excused = failure != null && isExcused(failure);
     // An item states only its last failure's time to retry, so it takes no later outcome.
     if (failure != null && failure.retryAfter() != null && report.retryAfter()) {
       item.complete = true;
@@ -286,7 +303,7 @@ public final class Recorder {
     }
     if (failure == null) {
       gate.own.close();
-    } else {
+    } else if (!excused) {
       gate.own.add(calls.count, true, gate.view.offline, now);
     }
     // The rest is only for ordinary calls that can change the state.
@@ -306,7 +323,11 @@ public final class Recorder {
     } else {
       // The cluster must learn at once when the failures end. Sampled successes tell it too.
       reportNextSuccess |= report.failures() && !report.samples();
-      extendRun(item, failure, sampled, now);
+      item.rule = gate.view.ruleFor(failure);
+      if (excused) {
+        return;
+      }
+      extendRun(item, item.rule, failure, sampled, now);
     }
     View.Rules rules = gate.view.offline;
     if (rules.rate() == 0) {
@@ -328,15 +349,14 @@ public final class Recorder {
    * Adds a failure to its run. A long enough run opens the offline breaker, or begins a hold. The
    * cluster counts only sampled failures and could miss it, so a fast run counts as sampled.
    */
-  private void extendRun(Item item, Cause failure, boolean sampled, long now) {
+  private void extendRun(Item item, String key, Cause failure, boolean sampled, long now) {
     View view = gate.view;
     OfflineBreaker breaker = gate.breaker;
     Settings settings = gate.context.settings;
-    item.rule = view.ruleFor(failure);
-    Run run = runs.computeIfAbsent(item.rule, rule -> new Run());
+    Run run = runs.computeIfAbsent(key, rule -> new Run());
     run.began = run.failures++ == 0 ? now : run.began;
     run.unsampled += sampled ? 0 : 1;
-    View.ClassRule rule = view.classes.get(item.rule);
+    View.ClassRule rule = view.classes.get(key);
     long limit =
         rule != null
             ? rule.holdAfter()

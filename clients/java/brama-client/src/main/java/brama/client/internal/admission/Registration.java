@@ -51,6 +51,9 @@ public final class Registration {
 
   private volatile boolean follows;
 
+  /** Whether the program has not asked to follow. The node then decides whether it may. */
+  private boolean byDefault;
+
   /** Whether the cluster has answered the request to follow. Later registrations leave it out. */
   private volatile boolean hasFollowed;
 
@@ -93,13 +96,19 @@ public final class Registration {
     GateContext context = gate.context;
     Json declared = options.policy;
     gate.declared = true;
+    Boolean chosen = options.followDeployment;
+    if (chosen == null && declared != null) {
+      chosen = context.settings.followDeployment;
+    }
+    boolean unstated = chosen == null;
     boolean follow =
-        requireNonNullElse(
-            options.followDeployment, declared != null && context.settings.followDeployment);
+        requireNonNullElse(chosen, declared != null && context.settings.hasStatedService);
     metadata = options.metadata.isEmpty() ? metadata : options.metadata;
-    if ((declared != null && !declared.equals(policy)) || (follow && !follows)) {
+    if ((declared != null && !declared.equals(policy))
+        || (follow && (!follows || (byDefault && !unstated)))) {
       policy = declared != null ? declared : policy();
       follows = follow;
+      byDefault = unstated;
       hasFollowed = false;
       retryAt = 0;
       // A missing circuit takes its rules from the declared policy.
@@ -145,9 +154,17 @@ public final class Registration {
     wanted.put("tag", withTag && !gate.view.isMissing() ? gate.tag : null);
     if (registers && !unregistered && Clock.read() >= retryAt) {
       Json register = Json.of("policy", policy, "metadata", metadata);
-      wanted.put("register", register.put("follow", (follows && !hasFollowed) ? true : null));
+      wanted.put(
+          "register",
+          register.put(
+              byDefault ? "follow_by_default" : "follow", (follows && !hasFollowed) ? true : null));
     }
     return wanted;
+  }
+
+  /** Returns whether the field {@code register} of such an entry asks to follow. */
+  public static boolean asksToFollow(Json register) {
+    return register.is("follow") || register.is("follow_by_default");
   }
 
   /** Notes that the program wants the circuit, even if somebody has unregistered it. */
@@ -185,7 +202,9 @@ public final class Registration {
   public void onFollowed(Json sent) {
     hasFollowed = hasFollowed || sent.equals(policy());
     // The note "refused" says that a policy did not apply. The next one then counts as the first.
-    if (firstFollowed == null || noted.contains("refused")) {
+    if (firstFollowed == null
+        || noted.contains("refused")
+        || (byDefault && noted.contains("kept"))) {
       firstFollowed = sent;
     } else if (!sent.equals(firstFollowed)) {
       gate.context.log.warnOnce("the circuit " + gate.name + ONLY_THE_FIRST);
@@ -193,9 +212,10 @@ public final class Registration {
   }
 
   /** Returns whether to log a note of this kind. That is true at most once for each kind. */
-  public boolean takeNote(String kind) {
+  public boolean takeNote(String kind, boolean askedToFollow) {
     // Only the first registration asks to follow, so later ones can get `kept` without a fault.
-    return !(follows && kind.equals("kept")) && noted.add(kind);
+    boolean misleads = follows && kind.equals("kept") && !(byDefault && askedToFollow);
+    return !misleads && noted.add(kind);
   }
 
   public void onRefused(long now) {

@@ -13,6 +13,7 @@ import brama.client.internal.base.Throwables;
 import brama.client.internal.outcome.Cause;
 import brama.client.internal.outcome.Classifier;
 import brama.client.internal.outcome.FailureKind;
+import brama.client.internal.outcome.Responses;
 import brama.client.internal.outcome.Results;
 import java.time.Duration;
 import java.util.concurrent.ThreadLocalRandom;
@@ -41,7 +42,7 @@ public final class Ticket extends CallState implements Call {
 
   /** A success of another call meanwhile shows that a pool's timeout is this process's trouble. */
   private FailureKind kindOf(Throwable error) {
-    return FailureKind.of(error, gate.succeededAt > began);
+    return FailureKind.of(error, gate.abandoned.hasAnswerSince(began));
   }
 
   @Override
@@ -123,8 +124,22 @@ public final class Ticket extends CallState implements Call {
       gate.probes.widen();
     }
     cancelled = true;
-    Cause failure = handle.classifier().dropped(duration(Clock.read()));
+    Cause failure = failureOfCancellation(Clock.read());
     return end(failure == null ? Outcome.IGNORED : Outcome.FAILURE, failure);
+  }
+
+  private @Nullable Cause failureOfCancellation(long now) {
+    Classifier classifier = handle.classifier();
+    if (classifier.hasDropLimit()) {
+      return classifier.dropped(duration(now));
+    }
+    boolean counts =
+        !sawRejection
+            && gate.abandoned.hasHung(this, handle.timeout(), now)
+            && !gate.context.status.isEnding()
+            && !(probe && gate.get(() -> gate.probes.onCancelled(this, now)))
+            && gate.abandoned.takeTurn(now);
+    return counts ? classifier.abandoned(duration(now)) : null;
   }
 
   @Override
@@ -152,15 +167,32 @@ public final class Ticket extends CallState implements Call {
     forget();
   }
 
-  public void endWithResult(@Nullable Object result, Results kind) {
-    if (kind != Results.HTTP) {
-      noteIfUnseen(result, kind);
-    }
-    Cause failure = handle.classifier().failureOf(result, kind, gate.report.load());
-    end(failure == null ? Outcome.SUCCESS : Outcome.FAILURE, failure);
+  @Override
+  public Outcome endWithResult(@Nullable Object result) {
+    return endWithResult(result, Results.of(result));
   }
 
-  /** Warns if the result can hide a failure, as unfinished work or an HTTP response can. */
+  /** Ends the call as its result says. The program's own rule for results comes first. */
+  public Outcome endWithResult(@Nullable Object result, Results kind) {
+    if (result == null) {
+      return succeed();
+    }
+    noteIfUnseen(result, kind);
+    Classifier classifier = handle.classifier();
+    Cause failure = null;
+    if (classifier.judgesResults()) {
+      failure = classifier.failureOf(result);
+    } else if (kind == Results.QUERY) {
+      return isRunning() && gate.get(() -> gate.probes.onQueryNotRun(this)) ? succeed() : ignore();
+    } else if (kind.isResponse()) {
+      int status = Responses.statusOf(result);
+      failure = classifier.failureOf(result, status, gate.report.load(), gate.view);
+      clientError = (short) (failure == null && status / 100 == 4 ? status : 0);
+    }
+    return end(failure == null ? Outcome.SUCCESS : Outcome.FAILURE, failure);
+  }
+
+  /** Warns if the result can hide a failure, as unfinished work can. */
   public void noteIfUnseen(@Nullable Object result, Results kind) {
     handle.classifier().noteIfUnseen(gate.name, result, kind);
   }
@@ -218,6 +250,9 @@ public final class Ticket extends CallState implements Call {
     }
     gate.running.remove(this);
     gate.load.end(this, outcome, failure);
+    if (outcome == Outcome.SUCCESS) {
+      gate.abandoned.onSuccess(this);
+    }
     Stalls stalls = gate.context.stalls;
     // A plain success is counted on the lane, if that is open. All other ends take the lock.
     Lane.Open lane = gate.lane.open;
@@ -230,25 +265,17 @@ public final class Ticket extends CallState implements Call {
     if (outcome == Outcome.SUCCESS
         && was == RUNNING
         && !probe
+        && clientError == 0
         && lane != null
         && lane.takes(origin, draw)
         && began >= stalls.resumedAt
         // The last tick of the client's timer often shows that the call was fast. That avoids
         // reading the clock.
         && (slow == 0 || duration(stalls.tickedAt + Stalls.LATE) < slow || !isSlow(stalls.now()))) {
-      // Estimate the time of the success without reading the clock. All threads share
-      // `succeededAt`, so write it only if it advances by more than a millisecond.
-      long earliest = Math.max(began, stalls.tickedAt < Clock.NEVER ? stalls.tickedAt : 0);
-      if (earliest - gate.succeededAt > Clock.MILLI) {
-        gate.succeededAt = earliest;
-      }
       gate.lane.succeed(lane);
       return outcome;
     }
     long now = stalls.now();
-    if (outcome == Outcome.SUCCESS) {
-      gate.succeededAt = now;
-    }
     Cause reported =
         failure == null
             ? null

@@ -25,7 +25,7 @@ public final class ClientOptions {
   public Duration acquireTimeout = Duration.ofSeconds(1);
   public @Nullable Boolean typeOnlyReasons;
   public @Nullable Boolean warnUnseen;
-  public boolean followDeployment;
+  public @Nullable Boolean followDeployment;
   public Duration reportInterval = Duration.ofSeconds(1);
   public Duration unreachableAfter = Duration.ofSeconds(3);
   public OfflineChoice onUnreachable = OfflineChoice.LOCAL;

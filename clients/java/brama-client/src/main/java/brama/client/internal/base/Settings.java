@@ -47,13 +47,17 @@ public final class Settings {
   public final String token;
   public final boolean stream;
   public final String service;
+
+  /** Unrelated programs can have the same default name, such as that of a launcher. */
+  public final boolean hasStatedService;
+
   public final long timeout;
   public final long acquireTimeout;
   public final long reportInterval;
   public final long unreachableAfter;
   public final OfflineChoice onUnreachable;
   public final boolean typeOnlyReasons;
-  public final boolean followDeployment;
+  public final @Nullable Boolean followDeployment;
   public final boolean flushAtExit;
   public final boolean warnUnseen;
   public final @Nullable CallHook onCall;
@@ -82,6 +86,8 @@ public final class Settings {
     }
     stream = requireNonNullElse(options.stream, flag(options, "STREAM", true));
     service = requireNonNullElse(options.service, variable(options, "SERVICE", program()));
+    hasStatedService =
+        !requireNonNullElse(options.service, variable(options, "SERVICE", "")).isEmpty();
     timeout =
         options.timeout != null
             ? Checks.nanos(options.timeout)

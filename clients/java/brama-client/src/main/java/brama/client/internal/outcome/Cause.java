@@ -37,6 +37,16 @@ public record Cause(
     return with((facts == null ? Facts.NONE : facts).beside(errorClass, took));
   }
 
+  /** Returns whether the dependency has refused the request itself, and so works. */
+  public boolean isWrongRequest() {
+    if (retryAfter != null || isTimeout) {
+      return false;
+    }
+    return facts == null
+        ? WrongRequests.isWrongClass(errorClass)
+        : facts.chains().stream().allMatch(WrongRequests::isWrong);
+  }
+
   /** Returns what the fleet may read. */
   public String reason() {
     // Parts have no secrets, and cleaning would take "ExpiredToken: " for the label of one.

@@ -2,6 +2,7 @@ package brama.client.internal.outcome;
 
 import static brama.client.internal.base.Clock.MILLI;
 import static brama.client.internal.base.Clock.NEVER;
+import static brama.client.internal.base.Clock.SECOND;
 import static java.util.Objects.requireNonNull;
 import static java.util.Objects.requireNonNullElse;
 
@@ -12,6 +13,7 @@ import brama.client.internal.base.Log;
 import brama.client.internal.base.Settings;
 import brama.client.internal.base.Throwables;
 import java.time.Duration;
+import java.util.Locale;
 import java.util.Objects;
 import java.util.function.Function;
 import java.util.function.Predicate;
@@ -52,25 +54,27 @@ public final class Classifier {
     classify = failures.classify();
   }
 
-  /** Returns the failure that a result stands for, or null for a success. */
-  public @Nullable Cause failureOf(@Nullable Object result, Results kind, boolean adaptive) {
-    if (judgeResult != null && result != null) {
-      Failure failure = log.guard("judgeResult", () -> requireNonNull(judgeResult).apply(result));
-      return failure == null ? null : describe(failure, result);
-    } else if (kind == Results.HTTP && result != null) {
-      return log.guard("an HttpResponse", () -> classifyResponse(result, adaptive));
-    }
-    return null;
+  public boolean judgesResults() {
+    return judgeResult != null;
   }
 
-  private @Nullable Cause classifyResponse(Object response, boolean adaptive) {
-    Failure failure = adaptive ? Results.failureOrQuotaOf(response) : Results.failureOf(response);
+  /** Returns the failure that the program takes a result for, or null for a success. */
+  public @Nullable Cause failureOf(Object result) {
+    Failure failure = log.guard("judgeResult", () -> requireNonNull(judgeResult).apply(result));
+    return failure == null ? null : describe(failure, result);
+  }
+
+  /** Returns the failure that a response with this status is, or null for a success. */
+  public @Nullable Cause failureOf(
+      Object response, int status, boolean adaptive, ClassRules rules) {
+    Failure failure =
+        log.guard("an HTTP response", () -> Responses.judge(response, status, adaptive, rules));
     return failure == null ? null : withFacts(describe(failure), response);
   }
 
   /** Warns if the failures of such a result do not count. The warning names the {@code source}. */
   public void noteIfUnseen(Object source, @Nullable Object result, Results kind) {
-    if (kind != Results.PLAIN && result != null && (judgeResult == null || !kind.isResponse())) {
+    if (kind != Results.PLAIN && result != null) {
       unseen.note(source, result, kind);
     }
   }
@@ -83,6 +87,16 @@ public final class Classifier {
   /** Returns whether the program counts the error as a success. */
   public boolean accepts(Throwable error) {
     return holds("accept", accept, error);
+  }
+
+  public boolean hasDropLimit() {
+    return dropLimit != NEVER;
+  }
+
+  /** Returns the timeout that a call is whose caller has left after this time. */
+  public Cause abandoned(long duration) {
+    String text = String.format(Locale.ROOT, "abandoned after %.3f s", (double) duration / SECOND);
+    return describe(new Failure(text, Failure.TIMEOUT, null));
   }
 
   /** Returns the failure that a cancellation after this time is, if any. */

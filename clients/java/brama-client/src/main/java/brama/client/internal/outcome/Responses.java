@@ -2,6 +2,8 @@ package brama.client.internal.outcome;
 
 import brama.client.Failure;
 import java.lang.reflect.Method;
+import java.net.http.HttpHeaders;
+import java.net.http.HttpResponse;
 import java.time.Duration;
 import java.util.Objects;
 import java.util.Optional;
@@ -32,6 +34,9 @@ public final class Responses {
   public static int statusOf(@Nullable Object result) {
     Object value = Results.of(result).isResponse() ? result : null;
     try {
+      if (Results.of(result) == Results.HTTP && result != null) {
+        return ((HttpResponse<?>) result).statusCode();
+      }
       for (int step = 0; step < MAX_STEPS && value != null; step++) {
         Method getter = STATUS_GETTER.get(value.getClass()).orElse(null);
         value = getter == null ? null : getter.invoke(value);
@@ -40,7 +45,7 @@ public final class Responses {
         }
       }
       return 0;
-    } catch (ReflectiveOperationException | LinkageError unreadable) {
+    } catch (ReflectiveOperationException | LinkageError | RuntimeException unreadable) {
       return 0;
     }
   }
@@ -58,7 +63,38 @@ public final class Responses {
     return status == 403 && wait == null ? null : failure(status, wait);
   }
 
-  static Failure failure(int status, @Nullable Duration wait) {
+  /**
+   * Returns the failure that a response is without a rule of the program, or null.
+   *
+   * @param adaptive whether a 403 with {@code Retry-After} means a quota. Only its facts have the
+   *     time, so that it pauses nothing
+   */
+  static @Nullable Failure judge(Object response, int status, boolean adaptive, ClassRules rules) {
+    if (status == 429 || status >= 500) {
+      return failure(status, retryAfter(response));
+    } else if (status < 400) {
+      return null;
+    }
+    String errorClass = String.valueOf(status);
+    boolean counts =
+        (rules.hasStatedRule(errorClass) && !rules.ignores(errorClass))
+            || (status == 403 && adaptive && retryAfter(response) != null);
+    return counts ? failure(status, null) : null;
+  }
+
+  private static @Nullable Duration retryAfter(Object result) {
+    if (Results.of(result) != Results.HTTP) {
+      return new Answer(result).retryAfter();
+    }
+    HttpHeaders headers = ((HttpResponse<?>) result).headers();
+    String text = headers.firstValue("Retry-After").orElse("").strip();
+    if (text.matches("\\d{0,9}")) {
+      return text.isEmpty() ? null : Duration.ofSeconds(Long.parseLong(text));
+    }
+    return RetryAfter.ofDate(text, headers.firstValue("Date").orElse(""));
+  }
+
+  private static Failure failure(int status, @Nullable Duration wait) {
     return new Failure(REASON + status, String.valueOf(status), wait);
   }
 

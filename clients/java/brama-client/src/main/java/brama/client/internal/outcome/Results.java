@@ -1,8 +1,5 @@
 package brama.client.internal.outcome;
 
-import brama.client.Failure;
-import java.net.http.HttpResponse;
-import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CompletionStage;
 import java.util.regex.Pattern;
@@ -12,9 +9,9 @@ import org.jspecify.annotations.Nullable;
 /** The kinds of results that are more than a success. */
 public enum Results {
   PLAIN,
-  /** A success, although the query or the session has not asked its database yet. */
+  /** A query or a session that has not asked its database yet. */
   QUERY,
-  /** The HTTP response of a library. Without a rule, it is a success with any status. */
+  /** The HTTP response of a library. */
   RESPONSE,
   /** A success, although an error can still come while the caller reads it. */
   STREAM,
@@ -96,31 +93,5 @@ public enum Results {
       return RESPONSE;
     }
     return QUERIES.matcher(type).matches() ? QUERY : PLAIN;
-  }
-
-  /** Classifies a result of the kind {@link #HTTP}. */
-  public static @Nullable Failure failureOf(Object result) {
-    var response = (HttpResponse<?>) result;
-    int status = response.statusCode();
-    if (status != 429 && status < 500) {
-      return null;
-    }
-    return Responses.failure(status, retryAfter(response));
-  }
-
-  /** Is {@link #failureOf} for an adaptive circuit, to which a 403 can mean a quota. */
-  static @Nullable Failure failureOrQuotaOf(Object result) {
-    var response = (HttpResponse<?>) result;
-    return response.statusCode() == 403 && retryAfter(response) != null
-        ? Responses.failure(403, null)
-        : failureOf(result);
-  }
-
-  private static @Nullable Duration retryAfter(HttpResponse<?> response) {
-    String text = response.headers().firstValue("Retry-After").orElse("").strip();
-    if (text.matches("\\d{0,9}")) {
-      return text.isEmpty() ? null : Duration.ofSeconds(Long.parseLong(text));
-    }
-    return RetryAfter.ofDate(text, response.headers().firstValue("Date").orElse(""));
   }
 }

@@ -19,7 +19,7 @@ public final class Unseen {
   }
 
   void note(Object source, Object result, Results kind) {
-    if (!warns || kind == Results.STAGE || (kind.isResponse() && StoredStatus.of(result) < 500)) {
+    if (!warns || kind == Results.STAGE || kind.isResponse()) {
       return;
     }
     String type = result.getClass().getName();
@@ -32,10 +32,6 @@ public final class Unseen {
   }
 
   private static String explain(Results kind) {
-    if (kind.isResponse()) {
-      return "whose status from 500 counts as a success. Set judgeResult(HttpResponses::failureOf),"
-          + " or recordResult(HttpResponses::isFailure) in Resilience4j";
-    }
     String advice =
         switch (kind) {
           case STREAM -> "Read it to its end inside the guarded call";

@@ -7,10 +7,11 @@ import brama.client.internal.outcome.Facts.Chain;
 import java.util.Collections;
 import java.util.List;
 import java.util.Set;
+import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Knows the errors of databases whose text can quote a value: "Reasons" in protocol.md. The numbers
+ * Knows wrong requests. Those of databases can quote a value: "Reasons" in protocol.md. The numbers
  * and the SQLSTATEs are a copy of tests/conformance/wrong-requests.json.
  */
 final class WrongRequests {
@@ -68,7 +69,41 @@ final class WrongRequests {
           "org.springframework.jdbc.CannotGetJdbcConnectionException",
           "org.springframework.transaction.CannotCreateTransactionException");
 
+  /** A revoked key, a slow server or throttling can cause these for each request. */
+  private static final Set<Integer> OTHER_STATUSES = Set.of(401, 403, 408, 429);
+
+  private static final Pattern CLIENT_ERROR = Pattern.compile("4[0-9][0-9]");
+  private static final Set<String> GRPC_CODES =
+      Set.of(
+          "ABORTED",
+          "ALREADY_EXISTS",
+          "FAILED_PRECONDITION",
+          "INVALID_ARGUMENT",
+          "NOT_FOUND",
+          "OUT_OF_RANGE");
+
   private WrongRequests() {}
+
+  /** Judges facts for the offline breaker: "Offline" in protocol.md. */
+  static boolean isWrong(Chain chain) {
+    if (chain.timeout() || chain.network() || chain.retryAfter() != null) {
+      return false;
+    } else if (chain.status() != 0) {
+      return isWrongStatus(chain.status());
+    }
+    return (!chain.codes().isEmpty() && GRPC_CODES.contains(chain.codes().get(0))) || quotes(chain);
+  }
+
+  /** Is {@link #isWrong} for a failure without facts. */
+  static boolean isWrongClass(String errorClass) {
+    return CLIENT_ERROR.matcher(errorClass).matches()
+        ? isWrongStatus(Integer.parseInt(errorClass))
+        : GRPC_CODES.contains(errorClass);
+  }
+
+  private static boolean isWrongStatus(int status) {
+    return status / 100 == 4 && !OTHER_STATUSES.contains(status);
+  }
 
   /** Returns whether the error or a cause can be that of a database, by their types alone. */
   static boolean canBeIn(Throwable error) {

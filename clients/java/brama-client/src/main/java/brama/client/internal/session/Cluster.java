@@ -3,6 +3,7 @@ package brama.client.internal.session;
 import static brama.client.internal.base.Clock.MILLI;
 
 import brama.client.internal.admission.Gate;
+import brama.client.internal.admission.Registration;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Exceptions;
 import brama.client.internal.base.Json;
@@ -74,7 +75,7 @@ public final class Cluster {
           for (Gate gate : gates) {
             Json wanted = gate.get(() -> gate.registration.wanted(true, registers));
             Json register = wanted.object("register");
-            if (register.is("follow")) {
+            if (Registration.asksToFollow(register)) {
               register.put("process_age_ms", ThisProcess.ageMillis());
             }
             registered.put(gate, register);
@@ -191,19 +192,20 @@ public final class Cluster {
     for (Json note : response.objects("policy_notes")) {
       Gate gate = allGates.get(note.name());
       if (gate != null) {
-        note(gate, note.text("kind", ""), note.text("text", ""));
+        boolean asked = Registration.asksToFollow(registered.getOrDefault(gate, Json.EMPTY));
+        note(gate, note.text("kind", ""), note.text("text", ""), asked);
       }
     }
     registered.forEach(
         (gate, register) -> {
-          if (register.is("follow")) {
+          if (Registration.asksToFollow(register)) {
             gate.change(() -> gate.registration.onFollowed(register.object("policy")));
           }
         });
   }
 
-  private void note(Gate gate, String kind, String text) {
-    if (gate.get(() -> gate.registration.takeNote(kind))) {
+  private void note(Gate gate, String kind, String text, boolean askedToFollow) {
+    if (gate.get(() -> gate.registration.takeNote(kind, askedToFollow))) {
       context.status().lastError = kind.equals("refused") ? text : context.status().lastError;
       context.log().write(kind.equals("newer_process") ? Level.INFO : Level.WARNING, text);
     }

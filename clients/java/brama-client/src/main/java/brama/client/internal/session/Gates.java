@@ -33,7 +33,7 @@ public final class Gates {
 
   /**
    * The number of newer names that make the client forget a circuit that fails, is not closed, or
-   * has outcomes to report.
+   * has outcomes that wait for an unreachable cluster.
    */
   private static final int KEPT_IN_TROUBLE = 5000;
 
@@ -140,7 +140,7 @@ public final class Gates {
         if ((entry.released || (age > KEPT && !gate.registration.hasOnlyCopy()))
             && entry.use.refersTo(null)
             && gate.listeners.isEmpty()
-            && (age > KEPT_IN_TROUBLE || gate.get(() -> isDispensable(gate, entry.released)))) {
+            && gate.get(() -> isDispensable(entry, age > KEPT_IN_TROUBLE))) {
           forget(entry);
         }
       }
@@ -149,10 +149,14 @@ public final class Gates {
     }
   }
 
-  private boolean isDispensable(Gate gate, boolean released) {
-    Snapshot now = gate.snapshot(Clock.read());
-    return (context.status().standalone || gate.recorder.outcomes.isEmpty())
-        && (released || (now.state() == State.CLOSED && now.failureCount() == 0));
+  private boolean isDispensable(Entry entry, boolean isOld) {
+    long now = Clock.read();
+    if (entry.feed != null && !entry.gate.recorder.outcomes.isEmpty()) {
+      // Without a cluster, outcomes can wait for ever, and memory would grow with the names.
+      return isOld && now >= entry.feed.offlineAt();
+    }
+    Snapshot own = entry.gate.snapshot(now);
+    return isOld || entry.released || (own.state() == State.CLOSED && own.failureCount() == 0);
   }
 
   private void forget(Entry entry) {

@@ -12,6 +12,8 @@ import java.util.ArrayDeque;
 import java.util.ArrayList;
 import java.util.Deque;
 import java.util.List;
+import java.util.Map;
+import java.util.TreeMap;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -20,6 +22,7 @@ import org.jspecify.annotations.Nullable;
  */
 public final class Outcomes {
   private static final int MAX_ITEMS = 128;
+  private static final int MAX_STATUSES = 16;
 
   /** A node accepts counts of up to 1,000,000,000, so two full items can still be added up. */
   static final long FULL = 400_000_000;
@@ -37,6 +40,9 @@ public final class Outcomes {
     public final Tally sampled = new Tally();
 
     final FactCounts facts = new FactCounts();
+
+    /** The successes by their status from 400 to 499. */
+    private final Map<Integer, Long> clientErrors = new TreeMap<>();
 
     final long generation;
 
@@ -83,6 +89,12 @@ public final class Outcomes {
       failure = cause != null ? cause : failure;
     }
 
+    public void addClientErrors(int status, long count) {
+      if (clientErrors.size() < MAX_STATUSES || clientErrors.containsKey(status)) {
+        clientErrors.merge(status, count, Long::sum);
+      }
+    }
+
     boolean suits(@Nullable String ruleOfCause, @Nullable Cause cause) {
       return (ruleOfCause == null || rule == null || ruleOfCause.equals(rule))
           && facts.hasRoomFor(cause);
@@ -103,6 +115,9 @@ public final class Outcomes {
         json.put("retry_after_ms", wait == null ? null : Checks.millis("retryAfter", wait));
       }
       json.put("facts", facts.encode());
+      Json statuses = Json.of();
+      clientErrors.forEach((status, count) -> statuses.put(status.toString(), count));
+      json.put("client_errors", clientErrors.isEmpty() ? null : statuses);
       json.put("permit_id", permit.isEmpty() ? null : permit);
       // The generation is negative for calls that were admitted before the client knew one.
       return json.put("generation", generation < 0 ? null : generation);
@@ -171,6 +186,7 @@ public final class Outcomes {
         old.summary.addAll(item.summary);
         old.results.addAll(item.results);
         old.facts.addAll(item.facts, old.results);
+        item.clientErrors.forEach(old::addClientErrors);
         old.hasSlow |= item.hasSlow;
         old.failure = item.failure != null ? item.failure : old.failure;
         waiting.remove();

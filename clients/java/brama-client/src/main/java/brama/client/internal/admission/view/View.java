@@ -120,6 +120,9 @@ public final class View implements ClassRules {
 
   public final Rules offline;
 
+  /** Whether the rules are those of a declared policy that is adaptive. */
+  public final boolean declaresAdaptive;
+
   public final Json json;
 
   public final long receivedAt;
@@ -159,6 +162,7 @@ public final class View implements ClassRules {
     rampTime = Clock.millis(json.object("ramp"), "total_ms", 0);
     // The view that a standalone client makes for a mode has no rules either.
     boolean declared = isMissing() || !json.has("offline");
+    declaresAdaptive = declared && policy.is("adaptive");
     Json base = json.has("offline") ? json.object("offline") : DEFAULT_RULES;
     offline = rules(base, declared ? policy : Json.EMPTY, standalone);
     Json rules = declared ? policy.object("classes").object("rules") : json.object("classes");

@@ -1,0 +1,125 @@
+package brama.client;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import brama.client.internal.api.Client;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.FutureTask;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+
+/** Which cancelled calls are timeouts. Stated durations keep a busy machine out of the results. */
+@Timeout(120)
+final class AbandonedTest {
+  private static final Duration QUICK = Duration.ofMillis(20);
+  private static final Duration LONG = Duration.ofSeconds(30);
+
+  private BramaClient client;
+  private int circuits;
+
+  @BeforeEach
+  void start() {
+    Client unstarted = BramaClient.builder().variables(Map.of()).standalone(true).assemble();
+    unstarted.runtime.stalls.enabled = false;
+    client = unstarted.start();
+  }
+
+  @AfterEach
+  void close() {
+    client.close();
+  }
+
+  private CircuitBuilder builder() {
+    return client.circuitBuilder("c" + circuits++).policy(Policy.empty().maxAttempts(1));
+  }
+
+  private static Circuit after(CircuitBuilder builder, Duration... successes) {
+    Circuit circuit = builder.build();
+    Stream.of(successes).forEach(took -> circuit.pastCall(took).succeed());
+    return circuit;
+  }
+
+  @Test
+  void aHangUnderAnOuterTimeoutCounts() throws Exception {
+    Circuit blocking = after(builder(), QUICK);
+    var running = new CountDownLatch(1);
+    var task =
+        new FutureTask<>(
+            () ->
+                blocking.call(
+                    () -> {
+                      running.countDown();
+                      return new CompletableFuture<>().get();
+                    }));
+    new Thread(task).start();
+    running.await();
+    Circuit async = after(builder(), QUICK);
+    var future = async.callAsync(CompletableFuture::new);
+    Thread.sleep(300);
+    task.cancel(true);
+    future.cancel(true);
+    for (Circuit circuit : List.of(blocking, async)) {
+      Waiting.until(() -> circuit.snapshot().state() == State.OPEN);
+      assertTrue(circuit.snapshot().reason().matches("abandoned after \\d+\\.\\d{3} s"));
+    }
+  }
+
+  @Test
+  void aShortOrUsualWaitIsIgnored() {
+    assertEquals(
+        Outcome.IGNORED, after(builder(), QUICK).acquire().took(Duration.ofMillis(250)).cancel());
+    Circuit polls = after(builder(), LONG, QUICK);
+    assertEquals(Outcome.IGNORED, polls.acquire().took(LONG.multipliedBy(2)).cancel());
+    assertEquals(Outcome.FAILURE, polls.acquire().took(LONG.multipliedBy(3)).cancel());
+  }
+
+  @Test
+  void theLoserOfHedgedCallsIsIgnored() throws Exception {
+    Circuit circuit = after(builder(), QUICK);
+    Call loser = circuit.acquire();
+    Thread.sleep(1);
+    circuit.acquire().took(QUICK).succeed();
+    assertEquals(Outcome.IGNORED, loser.took(LONG).cancel());
+  }
+
+  @Test
+  void withoutASuccessOnlyTheTimeoutTellsAHang() {
+    Circuit circuit = after(builder());
+    circuit.call(() -> new CannedResponse(404, Map.of()));
+    assertEquals(Outcome.IGNORED, circuit.acquire().took(LONG).cancel());
+    assertEquals(Outcome.IGNORED, circuit.withTimeout(LONG).acquire().took(LONG).cancel());
+    assertEquals(Outcome.FAILURE, circuit.withTimeout(QUICK).acquire().took(LONG).cancel());
+  }
+
+  @Test
+  void aCancelledGroupCountsOnceInEach50Milliseconds() {
+    Circuit circuit = after(client.circuitBuilder("group"), QUICK);
+    List<Call> group = Stream.generate(() -> circuit.acquire().took(LONG)).limit(30).toList();
+    long began = System.nanoTime();
+    long counted = group.stream().map(Call::cancel).filter(Outcome.FAILURE::equals).count();
+    long most = 1 + (System.nanoTime() - began) / 50_000_000;
+    assertTrue(counted >= 1 && counted <= most, counted + " of at most " + most);
+  }
+
+  @Test
+  void aDropLimitWinsInBothDirections() {
+    Circuit patient = after(builder().dropLimit(Duration.ofHours(1)), QUICK);
+    assertEquals(Outcome.IGNORED, patient.acquire().took(LONG).cancel());
+    assertEquals(Outcome.FAILURE, after(builder().dropLimit(QUICK)).acquire().took(QUICK).cancel());
+  }
+
+  @Test
+  void aClosedClientCountsNothing() {
+    Call call = after(builder(), QUICK).acquire().took(LONG);
+    client.close();
+    assertEquals(Outcome.IGNORED, call.cancel());
+  }
+}
