@@ -44,11 +44,8 @@ use crate::status::{Agreement, Applied, ClusterStatus, DiskState, Leadership, Me
 use crate::storage::data_dir::DataDirHandle;
 use crate::storage::log_store::LogHandle;
 use crate::storage::log_store::errors::LogError;
-use crate::storage::state_store::{MembershipStatus, RaftHandle, SharedState};
+use crate::storage::state_store::{RaftHandle, SharedState};
 use brama_core::access::TokenId;
-
-/// How long a completed membership change may take to reach this node.
-const CHANGE_VISIBLE_WITHIN: Duration = Duration::from_secs(2);
 
 /// A node's part in the cluster's consensus. Cheap to clone.
 #[derive(Clone)]
@@ -560,32 +557,11 @@ impl Replica {
         let change = pb::MembershipChange {
             kind: Kind::AddLearner.into(),
             node_id,
-            peer_address: peer_address.clone(),
+            peer_address,
             client_address,
             ..Default::default()
         };
-        self.change(change, deadline).await?;
-        self.check_address(node_id, &peer_address, deadline).await
-    }
-
-    /// Checks that the address was changed. A leader of Brama 0.1 reports success without doing
-    /// that.
-    async fn check_address(&self, id: u64, wanted: &str, deadline: Instant) -> Result<(), AdminError> {
-        let deadline = deadline.min(Instant::now() + CHANGE_VISIBLE_WITHIN);
-        loop {
-            let known = match self.parts.state.membership_status(id) {
-                MembershipStatus::Member(member) if member.peer_address != wanted => member.peer_address,
-                // If it is not a member here yet, this node is behind.
-                _ => return Ok(()),
-            };
-            if Instant::now() >= deadline {
-                return Err(AdminError::Refused(format!(
-                    "the address of node {id} is still {known}: if the leader runs Brama 0.1, which cannot change addresses, hand \
-                     leadership to a newer node first (`brama cluster transfer-leader ID`)"
-                )));
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
+        self.change(change, deadline).await.map(|_| ())
     }
 
     /// Makes a learner a voter, if its log is close to the leader's.
@@ -629,9 +605,6 @@ impl Replica {
     /// [`AdminError`]. [`AdminError::Refused`] contains a member that does not support the level,
     /// or does not respond.
     pub async fn upgrade(&self, deadline: Instant) -> Result<FeatureLevel, AdminError> {
-        // The leader checks this again. A leader of an earlier version does not know this change,
-        // and would not say what is wrong.
-        self.parts.admin.feature_levels.supported_by_all().await?;
         let change = pb::MembershipChange {
             kind: Kind::RaiseFeatureLevel.into(),
             ..Default::default()

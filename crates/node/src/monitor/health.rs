@@ -163,9 +163,13 @@ impl Health {
     }
 
     fn recovered(&self) -> Option<String> {
-        let recovered = self.replica.is_recovered();
-        let usual = || "this node has not yet recovered the state that it had before its restart".into();
-        (!recovered).then(|| self.replica.obstacle().unwrap_or_else(usual))
+        if !self.replica.is_recovered() {
+            let usual = || "this node has not yet recovered the state that it had before its restart".into();
+            return Some(self.replica.obstacle().unwrap_or_else(usual));
+        }
+        // A majority elects a leader, but that waits for the feature levels of all members.
+        let has_begun = self.replica.read(|machine| machine.cluster_id()).is_some();
+        (!has_begun).then(|| "the new cluster begins when all its members have responded".into())
     }
 
     fn quorum(&self) -> Option<String> {

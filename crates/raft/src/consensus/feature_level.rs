@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::Instant;
 
 use brama_core::FeatureLevel;
 
@@ -20,8 +19,6 @@ use crate::network::peers::Peers;
 use crate::storage::state_store::SharedState;
 use crate::types::Member;
 
-/// How long a new cluster waits for the feature levels of all members.
-const NEW_CLUSTER_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Asks the members. Cheap to clone.
@@ -61,25 +58,24 @@ impl FeatureLevels {
         Ok(newest)
     }
 
-    /// The newest level that all members of a new cluster support. If one does not respond in time,
-    /// this is the first level.
+    /// The newest level that all members of a new cluster support. Waits until each has responded:
+    /// a higher guess can lock a member out, and nothing raises a lower one.
     pub(crate) async fn for_new_cluster(&self) -> FeatureLevel {
-        let deadline = Instant::now() + NEW_CLUSTER_TIMEOUT;
+        let mut logged = None;
         loop {
-            let members = self.of_members().await;
-            let known: Result<Vec<FeatureLevel>, &String> =
-                members.iter().map(|(_, level)| level.as_ref().copied()).collect();
-            match known {
+            let members = self.of_members().await.into_iter();
+            let levels: Result<Vec<_>, _> = members
+                .map(|(id, level)| level.map_err(|problem| (id, problem)))
+                .collect();
+            match levels {
                 Ok(levels) => return levels.into_iter().min().unwrap_or(FeatureLevel::NEWEST),
-                Err(problem) if Instant::now() >= deadline => {
-                    tracing::warn!(
-                        "the feature levels of some members are unknown ({problem}): the cluster starts with the first level; \
-                         raise it with `brama cluster upgrade`"
-                    );
-                    return FeatureLevel::FIRST;
-                }
-                Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+                Err((id, problem)) if logged.replace(id) != Some(id) => tracing::info!(
+                    "the new cluster waits for the feature level of member {id}: {problem}. If that member has lost \
+                     its data directory, empty those of all members, which have no state yet"
+                ),
+                Err(_) => {}
             }
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 

@@ -184,7 +184,7 @@ impl LeaderSetup {
         if let Err(error) = command.check_level(level) {
             tracing::error!(
                 %error,
-                "cannot create the cluster: a member has an older version, or does not respond, and [defaults] \
+                "cannot create the cluster: a member has an older version, and [defaults] \
                  of this node's configuration has newer options"
             );
             return false;

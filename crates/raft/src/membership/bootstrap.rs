@@ -31,7 +31,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brama_core::FeatureLevel;
 use brama_core::command::ClusterId;
 use brama_proto::internal as pb;
 use tokio_stream::wrappers::ReceiverStream;
@@ -208,7 +207,7 @@ impl Bootstrap {
         if let Some(objection) = objection {
             return Err(Problem::of(objection, me));
         }
-        // Nodes of Brama 0.1, and nodes that join, have no list.
+        // Nodes that join have no list.
         if peer.members.is_empty() {
             return Ok(());
         }
@@ -272,8 +271,8 @@ impl Bootstrap {
             return Ok(());
         }
         // The first request of a restored node gives a member the id, and only its snapshot the
-        // members. Brama 0.6 names no data directories at all.
-        if peer.incarnations.is_empty() && peer.newest_feature_level >= FeatureLevel::SEVENTH {
+        // members.
+        if peer.incarnations.is_empty() {
             return Err(Problem::Waiting(format!(
                 "waiting for member {id} to get the state of cluster {cluster}. If no node has that state, stop node {id}, \
                  move its data directory away, and start it again"

@@ -22,16 +22,15 @@ pub(crate) struct PeerInfo {
     pub(crate) cluster: Option<ClusterId>,
     pub(crate) client_address: String,
     pub(crate) newest_feature_level: FeatureLevel,
-    /// Random id of the process. Brama 0.1 does not send it.
+    /// Random id of the process.
     pub(crate) process_id: Option<u128>,
-    /// The members of its cluster, or of the one that it would create. Brama 0.1 does not send
-    /// them.
+    /// The members of its cluster, or of the one that it would create.
     pub(crate) members: BTreeMap<u64, String>,
-    /// The data directories of the members of its cluster. Brama 0.6 does not send them.
+    /// The data directories of the members of its cluster.
     pub(crate) incarnations: Vec<Incarnation>,
     /// It creates a cluster from a restored state.
     pub(crate) is_restored: bool,
-    /// The members without a vote. Brama 0.7 sends neither these nor the following fields.
+    /// The members without a vote.
     pub(crate) learners: Vec<u64>,
     pub(crate) has_majority: Option<bool>,
     /// Peer addresses that it knows apart from `members`.

@@ -19,7 +19,7 @@ impl Replica {
     /// Which minutes another member has.
     ///
     /// # Errors
-    /// `UNIMPLEMENTED` if it has no history, or an earlier version. Others if it does not answer.
+    /// `UNIMPLEMENTED` if it has no history. Others if it does not answer.
     pub async fn minutes_of(&self, member: u64) -> Result<pb::MinutesResponse, Status> {
         let response = self.history_of(member)?.minutes(pb::MinutesRequest {}).await?;
         Ok(response.into_inner())

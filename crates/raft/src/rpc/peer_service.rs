@@ -189,8 +189,8 @@ impl Peer for PeerService {
             Ok(result) => Ok(append_result_to_pb(result)),
             Err(fatal) => Err(internal(fatal)),
         });
-        // A node that stops ends the stream with an error. After a normal end, a leader of 0.6.0
-        // may not send lost entries again until it has a new one.
+        // A node that stops ends the stream with an error, because the entries that are still
+        // in the stream are lost.
         let stop = self.node.stop.clone();
         let results = results.take_until(stop.clone().cancelled_owned());
         let stopping = futures::stream::once(async move {

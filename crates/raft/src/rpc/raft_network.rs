@@ -145,8 +145,7 @@ impl Connection {
             .record(self.peers.me(), own.min(committed.index));
     }
 
-    /// Logs, once, that a member lost entries that it had acknowledged. Brama 0.1 does not detect
-    /// that itself.
+    /// Logs, once, that a member lost entries that it had acknowledged.
     fn log_lost_entries(&self, response: &AppendResult<TypeConfig>) {
         if let Err(AppendError::Conflict { log_id: lost, .. }) = response
             // A new member lacks entry 0, and 0 also means that it has acknowledged nothing.

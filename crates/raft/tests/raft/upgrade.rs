@@ -72,6 +72,41 @@ async fn a_new_cluster_has_the_newest_level() {
     cluster.stop().await;
 }
 
+/// The level of a new cluster whose third member has this one, and is away for some seconds after
+/// the creator has greeted it.
+async fn level_with_a_slow_member(level: FeatureLevel) -> Vec<FeatureLevel> {
+    let mut cluster = Cluster::prepare(3);
+    cluster.feature_levels[2] = level;
+    for i in [2, 1, 0] {
+        cluster.up(i).await.unwrap();
+    }
+    // The creator stores the cluster's id after the greetings, and before the first election.
+    let deadline = soon();
+    while !brama_raft::has_cluster(&cluster.data_dir(0)) {
+        assert!(Instant::now() < deadline, "no cluster is created");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+    cluster.down(2).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    cluster.up(2).await.unwrap();
+    cluster.leader().await;
+    cluster.settle().await;
+    let found = levels(&cluster);
+    cluster.stop().await;
+    found
+}
+
+#[tokio::test]
+async fn a_new_cluster_waits_for_the_level_of_a_slow_member() {
+    assert_eq!(level_with_a_slow_member(NEW).await, [NEW; 3]);
+}
+
+#[tokio::test]
+async fn a_slow_member_of_the_last_release_lowers_the_level_to_its_own() {
+    let level = FeatureLevel::THIRTEENTH;
+    assert_eq!(level_with_a_slow_member(level).await, [level; 3]);
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_with_an_older_member_cannot_be_upgraded() {
     let mut cluster = Cluster::prepare(3);

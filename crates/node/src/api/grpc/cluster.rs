@@ -40,14 +40,16 @@ impl Cluster for Api {
             return Err(errors::invalid("peer_address", "must not be empty"));
         }
         let action = format!("add node {} at {}", message.node_id, message.peer_address);
+        let address = message.peer_address.clone();
         let add = move |replica: Replica| async move {
             replica
                 .add_learner(id, message.peer_address, message.client_address, deadline)
                 .await
         };
         self.change_cluster(action, deadline, add).await?;
-        let is_member = |members: &[MemberStatus]| members.iter().any(|member| member.node_id == id);
-        Ok(Response::new(self.membership(is_member).await))
+        let is_added = |member: &MemberStatus| member.node_id == id && member.peer_address == address;
+        let is_known = |members: &[MemberStatus]| members.iter().any(is_added);
+        Ok(Response::new(self.membership(is_known).await))
     }
 
     async fn promote(

@@ -136,7 +136,7 @@ impl Bootstrap {
         for peer in survey.peers() {
             let id = peer.node_id;
             let start_empty = format!("stop node {id}, move its data directory away, and start it again");
-            // A node of Brama 0.7 that wants to join takes the id of this node's cluster early.
+            // A node can have the id of this node's cluster already, without its state.
             let problem = match peer.cluster.filter(|_| peer.cluster != self.peers.cluster()) {
                 Some(_) if peer.is_restored => {
                     format!("has a restored state, too. Restore only one node: {start_empty}")
