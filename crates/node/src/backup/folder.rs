@@ -9,6 +9,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use brama_core::ClusterTime;
+use brama_core::command::ClusterId;
 
 use super::{Backup, BackupError, Origin, draft, restore::time_text};
 use crate::config::Config;
@@ -97,6 +98,12 @@ fn origin_of(path: &Path) -> Result<Origin, BackupError> {
     Origin::read(File::open(path).map_err(BackupError::io("open", path))?, path)
 }
 
+/// The cluster of which a file is a backup. `None`: it is no backup, or cannot be read. Blocks.
+pub(super) fn cluster_of(path: &Path) -> Option<ClusterId> {
+    let (id, _) = rank(path).ok()?;
+    u128::from_str_radix(&id, 16).ok().map(ClusterId)
+}
+
 /// The cluster id and the rank. Only a backup of Brama 0.7 must be read for them.
 fn rank(path: &Path) -> Result<(String, Rank), BackupError> {
     let origin = origin_of(path)?;
@@ -113,8 +120,8 @@ fn rank(path: &Path) -> Result<(String, Rank), BackupError> {
     Ok((machine.cluster_id().unwrap_or_default().to_string(), rank))
 }
 
-/// If the node has no data, and `backup.dir` has backups of a cluster with its name: that fact, and
-/// the commands for both decisions. For people.
+/// If the node has no data, and `backup.dir` has backups of a cluster with its name or cannot be
+/// listed: that fact, and the commands for both decisions. For people.
 pub(crate) async fn found_without_data(config: &Config) -> Option<String> {
     let folder = config.backup.dir.clone()?;
     let (data_dir, name) = (config.node.data_dir.clone(), config.cluster.name.clone());
@@ -122,26 +129,32 @@ pub(crate) async fn found_without_data(config: &Config) -> Option<String> {
         let count = (!brama_raft::has_cluster(&data_dir)).then(|| count_backups(&folder, &name))?;
         let folder = std::path::absolute(&folder).unwrap_or(folder);
         let folder = folder.display();
-        (count > 0).then(|| {
-            format!(
+        match count {
+            Ok(0) => None,
+            Ok(count) => Some(format!(
                 "the data directory is empty, but {folder} has backups of the cluster {name:?} ({count}), so no empty cluster is \
                  created. Stop one node, run one of these commands with its --config, and start it again. To continue from the \
                  newest backup: `brama restore {folder}`. To begin again with nothing: `brama restore --empty`. If a node still \
                  has its data, see docs/operate/lost-majority.md instead"
-            )
-        })
+            )),
+            Err(error) => Some(format!(
+                "the data directory is empty, and backup.dir can have backups of an earlier cluster ({error}), so no empty \
+                 cluster is created. Let this node read the folder, or correct backup.dir, and start the node again"
+            )),
+        }
     };
     tokio::task::spawn_blocking(look).await.ok()?
 }
 
 /// A regular backup that this process may not read, or cannot read, counts too: it can be sound.
-fn count_backups(folder: &Path, cluster_name: &str) -> usize {
-    let paths = backups_in(folder).unwrap_or_else(|error| {
-        if !matches!(&error, BackupError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound) {
-            tracing::warn!(%error, "cannot look for backups of an earlier cluster");
+fn count_backups(folder: &Path, cluster_name: &str) -> Result<usize, BackupError> {
+    use io::ErrorKind::{NotADirectory, NotFound};
+    let paths = match backups_in(folder) {
+        Err(BackupError::Io { source, .. }) if matches!(source.kind(), NotFound | NotADirectory) => {
+            return Ok(0);
         }
-        Vec::new()
-    });
+        paths => paths?,
+    };
     let is_evidence = |path: &&PathBuf| match origin_of(path) {
         Ok(origin) => origin.cluster_name == cluster_name,
         Err(BackupError::Io { .. } | BackupError::Newer { .. }) => path
@@ -149,5 +162,5 @@ fn count_backups(folder: &Path, cluster_name: &str) -> usize {
             .is_some_and(|name| name.as_bytes().starts_with(b"brama-")),
         Err(_) => false,
     };
-    paths.iter().filter(is_evidence).count()
+    Ok(paths.iter().filter(is_evidence).count())
 }

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | [`format`](mod@format) | the bytes of a backup |
 //! | [`source`] | makes a backup of a running node |
-//! | [`draft`] | replaces a file only with a complete backup |
+//! | [`draft`] | replaces a file only with a complete backup of the same cluster |
 //! | [`folder`] | lists a folder of backups, and chooses one |
 //! | [`restore`](mod@restore) | prepares the data directory of a new cluster |
 
@@ -17,7 +17,7 @@ mod source;
 
 pub use brama_raft::{OldMember, StoppedNode, discard, is_data_dir};
 
-pub use self::draft::Draft;
+pub use self::draft::{Draft, Kept, Published};
 pub use self::error::BackupError;
 pub(crate) use self::folder::found_without_data;
 pub use self::folder::{Chosen, backups_in, newest_sound};

@@ -5,12 +5,13 @@ use std::io::{self, IsTerminal as _, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use brama_node::backup::{Draft, Origin, Verified};
+use brama_node::backup::{Draft, Kept, Origin, Published, Verified};
 use brama_proto::rpc::Idempotency;
 use brama_proto::v1;
 use brama_proto::v1::backups_client::BackupsClient;
 use clap::Args;
-use tonic::{Code, Status};
+use serde_json::json;
+use tonic::Status;
 
 use super::messages::{failed, progress_bar, time_text};
 use super::source::{Choice, is_standard_input, warn_without_majority};
@@ -28,7 +29,8 @@ const PIECE_BYTES: u64 = 256 * 1024;
 /// `brama backup ..`
 #[derive(Args, Debug)]
 pub(crate) struct Create {
-    /// The file, which gets mode 0600; only a complete backup replaces it. - is standard output
+    /// The file, which gets mode 0600, or - for standard output. Only a complete backup replaces
+    /// it. If it is no backup of the same cluster, it is renamed first
     file: PathBuf,
     /// Include the history and the audit of the node
     #[arg(long)]
@@ -83,20 +85,36 @@ pub(crate) async fn create(args: Create) -> CommandResult {
         _ = signals.next() => return Err(CommandError::new(ExitCode::General, "interrupted: no backup was written")),
     }
     let unchanged = format!("{} is as it was", args.file.display());
-    let backup = draft
+    let Published { backup, kept } = draft
         .publish()
         .map_err(|error| failed(error).with_hint(unchanged))?;
     if args.from.is_some() {
         warn_without_majority(backup.origin());
     }
-    let summary = match &backup {
+    let mut summary = match &backup {
         Verified::Known(backup) => Summary::of_backup(&args.file, backup),
         Verified::Newer { origin, bytes } => {
             warn_of_newer(origin);
             Summary::of_origin(&args.file, origin, *bytes)
         }
     };
+    if let Some(kept) = kept {
+        say_kept(&args.file, &kept);
+        summary.set("old_file", json!(kept.path.display().to_string()));
+    }
     summary.print(args.connection.json)
+}
+
+fn say_kept(file: &Path, kept: &Kept) {
+    let what = match kept.cluster {
+        Some(id) => format!("a backup of another cluster, {id}"),
+        None => "no readable backup".to_owned(),
+    };
+    eprint_line(&format!(
+        "note: {} was {what}: it is kept as {}",
+        file.display(),
+        kept.path.display()
+    ));
 }
 
 fn warn_of_newer(origin: &Origin) {
@@ -171,7 +189,7 @@ async fn download(args: &Create, out: &mut impl Write) -> CommandResult {
         let mut request = tonic::Request::new(request);
         // The header only limits the wait for a leader, not the stream.
         request.set_timeout(args.connection.timeout);
-        BackupsClient::new(channel).create(request).await.map_err(explain)
+        BackupsClient::new(channel).create(request).await
     };
     let (first, mut stream) = args.connection.open_stream(false, open).await?;
     let mut progress = progress_bar("backing up");
@@ -192,11 +210,4 @@ async fn download(args: &Create, out: &mut impl Write) -> CommandResult {
         })?;
     }
     out.flush().map_err(unwritten)
-}
-
-fn explain(status: Status) -> Status {
-    match status.code() {
-        Code::Unimplemented => Status::failed_precondition("backups need a node with Brama 0.7.0 or later"),
-        _ => status,
-    }
 }
