@@ -92,6 +92,7 @@ def main() -> None:
         check_proxy()
         check_pause()
         check_secrets_per_pod()
+        check_trusted_network()
     with step("kube-apiserver accepts the sidecar"):
         check_sidecar()
     cluster = Cluster(Kubelet(api, network, Image.of_binary(binary)))
@@ -246,6 +247,17 @@ def check_secrets_per_pod() -> None:
     expect(ca_file(pod) == {"/etc/brama/tls/$(POD_NAME).ca.crt"}, str(pod))
     shared = voter_pod({"tls": {"secretPerPod": True, "secretName": "trust"}})
     expect(ca_file(shared) == {"/etc/brama/tls/ca.crt"}, str(shared))
+
+
+def check_trusted_network() -> None:
+    for has_tls, wanted in [(True, []), (False, [{"name": "BRAMA_TRUSTED_NETWORK", "value": "true"}])]:
+        objects = render({"tls": {"enabled": has_tls}, "learners": 1})
+        for name in ["all-brama", "all-brama-learner"]:
+            [container] = objects[f"StatefulSet/{name}"]["spec"]["template"]["spec"]["containers"]
+            found = [each for each in container["env"] if "TRUSTED_NETWORK" in each["name"]]
+            expect(found == wanted, f"{name}: {found}")
+        files = json.dumps(objects["ConfigMap/all-brama"])
+        expect("trusted_network" not in files, "a pod of the last release would exit on the key")
 
 
 def check_sidecar() -> None:

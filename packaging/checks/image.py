@@ -25,10 +25,12 @@ DOCKER = """docker() {
 
 def check(network: Network, page: Page) -> None:
     with step("the root folder of the image runs a node"):
-        [load] = page.take("Container image")
+        load, example = page.take("Container image")
         name, image, command = unpack(shlex.split(load, comments=True)[-1])
         expect(load.rstrip().endswith(name), f"the image is {name}")
         check_one_node(network, image, command)
+    with step("a node without [security] serves a network only if that is trusted"):
+        check_trusted_network(network, image, name, example)
     with step("the root folder of the image runs the proxy"):
         check_proxy(network, image)
     with step("compose.yaml"):
@@ -72,6 +74,20 @@ def check_one_node(network: Network, image: Image, command: list[str]) -> None:
     node = container.start("one", image.entrypoint + command)
     register = [*container.enter, "brama", "register", "one", "--if-exists=keep"]
     wait_for("a write", lambda: attempt(*register).returncode == 0)
+    stop(node)
+
+
+def check_trusted_network(network: Network, image: Image, name: str, example: str) -> None:
+    words = shlex.split(example.replace("\\\n", ""))
+    command = image.entrypoint + words[words.index(name) + 1 :]
+    variable, value = words[words.index("--env") + 1].split("=")
+    volume = Mount("/var/lib/brama", named_volume(image, "trusted", "/var/lib/brama"), True)
+    refused = attempt(*Container(network, image, image.user, {}, [volume]).enter, *command)
+    expect(refused.returncode == 2 and "brama init" in refused.stderr, str(refused))
+    container = Container(network, image, image.user, {variable: value}, [volume])
+    node = container.start("trusted", command)
+    register = ["brama", "register", "one", "--if-exists=keep", f"--endpoints={container.host.address}:7401"]
+    wait_for("a write from outside", lambda: attempt(*register).returncode == 0)
     stop(node)
 
 

@@ -59,6 +59,7 @@ pub(crate) struct DevArgs {
 
 /// Runs the cluster until Ctrl-C.
 pub(crate) fn run(args: &DevArgs) -> CommandResult {
+    crate::process::create_private_files();
     let general_error =
         |error: &dyn std::fmt::Display| CommandError::new(ExitCode::General, error.to_string());
     let data = tempfile::Builder::new()

@@ -1,7 +1,15 @@
-//! Sets the limits of the process of a node or a proxy: file descriptors and huge pages.
+//! Prepares the process of a node or a proxy: file descriptors, huge pages and the umask.
 
 use brama_node::config::Config;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::stat::{Mode, umask};
+
+/// Gives all further folders of this process the mode 0700, and all files 0600. Each command that
+/// writes a node's data calls this first. Only the umask also reaches the files of the history's
+/// database, which has no option for modes.
+pub(crate) fn create_private_files() {
+    umask(Mode::S_IRWXG | Mode::S_IRWXO);
+}
 
 /// Raises the limit of file descriptors as far as the system allows, and returns it.
 pub(crate) fn raise_descriptors() -> Option<u64> {

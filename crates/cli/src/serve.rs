@@ -18,13 +18,10 @@ const STOP_TIMEOUT: Duration = Duration::from_millis(4500);
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(200);
 
 pub(crate) fn run(args: ConfigArgs) -> CommandResult {
-    let loaded = args.load()?;
-    let mut config = loaded.config;
+    process::create_private_files();
+    let mut config = args.load()?.config;
     let _log = logging::init(&config.log)
         .map_err(|error| CommandError::new(ExitCode::General, error.to_string()))?;
-    for doubt in loaded.doubts {
-        tracing::warn!("{doubt}");
-    }
     fault_build::prepare().map_err(CommandError::usage)?;
     process::prepare(&mut config);
     let no_threads = |error| CommandError::new(ExitCode::General, format!("cannot start threads: {error}"));

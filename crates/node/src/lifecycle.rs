@@ -31,6 +31,7 @@ use tonic_health::server::{HealthReporter, HealthService};
 
 use brama_core::FeatureLevel;
 use brama_core::limits::Limits;
+use brama_raft::environment::Isolated;
 use brama_raft::{Options, Origin, Replica, TimeSource, Timing, fault_build};
 
 use crate::access::{self, AccessControl};
@@ -552,14 +553,14 @@ async fn warn_of_ignored_settings(replica: Replica, config: Config) {
     }
 }
 
-/// The access control of a node with `[security]`. Needs the data directory, which the replica
-/// creates.
+/// The access control of a node that has `[security]`, or is private. Needs the data directory,
+/// which the replica creates.
 async fn access_control(
     config: &Config,
     replica: &Replica,
     stats: &Arc<RequestStats>,
 ) -> Result<Option<Arc<AccessControl>>, StartError> {
-    if config.security.is_none() {
+    if config.security.is_none() && !config.is_private {
         return Ok(None);
     }
     let data_dir = config.node.data_dir.clone();
@@ -605,7 +606,10 @@ fn replica_options(config: &Config, time: Arc<dyn TimeSource>, security: &Securi
             heartbeat: config.raft.heartbeat_interval,
         },
         time,
-        environment: security.environment(),
+        environment: match config.is_private {
+            true => Arc::new(Isolated),
+            false => security.environment(),
+        },
         snapshot_every: config.raft.snapshot_every,
         keep_entries: config.raft.keep_entries,
         compare_interval: config.raft.compare_interval,

@@ -4,6 +4,7 @@
 //! threads, network and clocks are simulated, so that a seed determines every run.
 
 mod dns_cache;
+mod isolated;
 mod peer_port;
 mod secure;
 
@@ -25,6 +26,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use brama_tls::Identity;
 
+pub use self::isolated::Isolated;
 pub use self::peer_port::MAX_PORT_DESCRIPTORS;
 pub use self::secure::SecureSystem;
 pub use crate::storage::log_store::{LogWriter, WriteGroup};

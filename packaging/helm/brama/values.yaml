@@ -53,7 +53,8 @@ clusterDomain: cluster.local
 ipv6: false
 
 tls:
-  # Without TLS, every pod of the Kubernetes cluster can open and close every circuit.
+  # false: the nodes trust the network. Every pod of the Kubernetes cluster can then change every
+  # circuit, and read the secrets of webhooks.
   enabled: true
   # A Secret with ca.crt, and with nodeID.crt and nodeID.key for each node. Empty: NAME-tls.
   secretName: ""

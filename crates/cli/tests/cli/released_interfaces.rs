@@ -184,7 +184,7 @@ impl Session {
         // The transcripts need three nodes: they list the members and transfer leadership.
         // A short interval, because some metrics appear only after the first comparison.
         let cluster = DevCluster::start(&["--log-level", "error", "--set", "raft.compare_interval=1s"]);
-        // A method has metrics from its first call on. `mode --select` of 0.12.0 called this one.
+        // A method has metrics from its first call on. The transcripts expect this one.
         cluster.run(&["list", "--kept"]).expect(0);
         Self {
             folder: release.to_owned(),

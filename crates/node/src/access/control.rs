@@ -63,7 +63,7 @@ impl AccessControl {
         let security = config.security.as_ref();
         let allows_anonymous = security.is_some_and(|security| security.mode == SecurityMode::Migrate);
         Ok(Arc::new(Self {
-            grants: Grants::new(replica.clone(), owner_token),
+            grants: Grants::new(replica.clone(), owner_token, config.is_private),
             replica,
             cluster: config.cluster.name.clone(),
             rules: Rules::new(&DESCRIPTORS)?,
@@ -87,13 +87,10 @@ impl AccessControl {
     /// Responds to a request with `respond`, if its caller may send it.
     pub(crate) fn respond<B: Send + 'static, E: Send + 'static>(
         self: &Arc<Self>,
-        peer: Option<&Arc<Peer>>,
+        peer: &Arc<Peer>,
         request: Request<B>,
         respond: impl FnOnce(Request<B>) -> ResponseFuture<E> + Send + 'static,
     ) -> ResponseFuture<E> {
-        let Some(peer) = peer else {
-            return self.refuse(&request, Status::internal("the connection has no address"));
-        };
         if !is_of_dashboard(request.headers()) {
             return self.authenticate(peer, request, respond);
         }

@@ -44,6 +44,8 @@ pub(super) struct Grants {
     /// The hash of the token for the owner of the data directory.
     owner_hash: [u8; 32],
     owner: Arc<Grant>,
+    /// Whether the tokens of the cluster give no rights.
+    is_owner_only: bool,
     waiting: Semaphore,
 }
 
@@ -55,7 +57,7 @@ struct Table {
 }
 
 impl Grants {
-    pub(super) fn new(replica: Replica, owner_token: &str) -> Self {
+    pub(super) fn new(replica: Replica, owner_token: &str, is_owner_only: bool) -> Self {
         let owner = format!("owner@node{}", replica.node_id());
         Self {
             replica,
@@ -63,6 +65,7 @@ impl Grants {
             updating: Mutex::new(()),
             owner_hash: token::hash(owner_token),
             owner: Arc::new(Grant::new(owner, Rights::ALL)),
+            is_owner_only,
             waiting: Semaphore::new(MAX_WAITING),
         }
     }
@@ -92,7 +95,10 @@ impl Grants {
         let has_ended = |token: &Token| token.rights.expires_at.is_some_and(|end| end <= now);
         let is_current = Arc::ptr_eq(&tokens, &table.source);
         if !is_current || table.grants.values().any(|(token, _)| has_ended(token)) {
-            let grants = tokens.iter().filter(|token| !has_ended(token)).map(|token| {
+            let valid = tokens
+                .iter()
+                .filter(|token| !self.is_owner_only && !has_ended(token));
+            let grants = valid.map(|token| {
                 let name = token.name.to_string();
                 let grant = match table.grants.get(&name) {
                     Some((same, grant)) if same == token => grant.clone(),

@@ -37,6 +37,7 @@ const BEFORE_POLICY: &[(&str, Kind)] = &[
     ("node.peer_listen", Text),
     ("node.client_address", Text),
     ("node.peer_address", Text),
+    (TRUSTED_NETWORK_KEY, Switch),
     ("cluster.name", Text),
     ("cluster.members", Members),
     ("cluster.join", List),
@@ -87,6 +88,11 @@ const AFTER_POLICY: &[(&str, Kind)] = &[
 /// The prefix of all environment variables.
 pub(super) const PREFIX: &str = "BRAMA_";
 
+pub(super) const TRUSTED_NETWORK_KEY: &str = "node.trusted_network";
+/// A second variable of that key. A node of 0.13.0 ignores it, but exits on the key and on its
+/// usual variable. So only this one can be set before an upgrade, and stay during a rollback.
+pub(super) const TRUSTED_NETWORK_VARIABLE: &str = "BRAMA_TRUSTED_NETWORK";
+
 /// Variables with this prefix that are not settings of a node. Clients and commands use them.
 pub(super) const OTHER_VARIABLES: &[&str] = &[
     "BRAMA_CONFIG",
@@ -113,6 +119,14 @@ pub(super) fn variable(key: &str) -> String {
     format!("{PREFIX}{}", key.replace('.', "__").to_uppercase())
 }
 
+/// Returns the key that an environment variable sets, with its kind.
+pub(super) fn of_variable(name: &str) -> Option<(&'static str, Kind)> {
+    match name {
+        TRUSTED_NETWORK_VARIABLE => find(TRUSTED_NETWORK_KEY),
+        _ => KEYS.iter().find(|(key, _)| variable(key) == name).copied(),
+    }
+}
+
 fn letters(text: &str) -> String {
     let letters = text.chars().filter(char::is_ascii_alphanumeric);
     letters.map(|c| c.to_ascii_lowercase()).collect()
@@ -124,7 +138,9 @@ fn letters(text: &str) -> String {
 /// Other software also sets variables with the prefix `BRAMA_`: Kubernetes sets `BRAMA_PORT` in
 /// each pod if there is a Service of that name.
 pub(super) fn is_meant_as_setting(text: &str) -> bool {
-    text.contains("__") || KEYS.iter().any(|(key, _)| letters(key) == letters(text))
+    text.contains("__")
+        || of_variable(&format!("{PREFIX}{text}")).is_some()
+        || KEYS.iter().any(|(key, _)| letters(key) == letters(text))
 }
 
 /// Returns the key that was probably meant: one with the same letters, or with the same last part.

@@ -77,6 +77,9 @@ pub struct Config {
     pub webhooks: WebhooksConfig,
     /// The numbers of the controller. No key sets them: tests change them to lengthen its timers.
     pub tuning: Tuning,
+    /// Whether the node serves only the owner of its data directory. It then accepts no other
+    /// token, and has no contact with other nodes. No key sets it, but `brama try-backup`.
+    pub is_private: bool,
 }
 
 /// `[node]`: this node's identity and addresses.
@@ -95,6 +98,8 @@ pub struct NodeConfig {
     pub client_address: String,
     /// The address that other nodes connect to, `host:port`.
     pub peer_address: String,
+    /// Whether a node without `[security]` may listen on other addresses than loopback.
+    pub trusted_network: bool,
 }
 
 /// `[cluster]`: the cluster of this node.

@@ -41,6 +41,7 @@ pub(super) struct RawNode {
     pub(super) peer_listen: Option<String>,
     pub(super) client_address: Option<String>,
     pub(super) peer_address: Option<String>,
+    pub(super) trusted_network: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]

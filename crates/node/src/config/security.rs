@@ -9,6 +9,7 @@ use ipnet::IpNet;
 use serde::Deserialize;
 
 use super::error::ConfigError;
+use super::keys::{TRUSTED_NETWORK_KEY, TRUSTED_NETWORK_VARIABLE};
 use super::validate::Validator;
 use super::{ClusterConfig, NodeConfig};
 
@@ -108,6 +109,23 @@ impl Validator<'_> {
         texts.iter().map(range).collect()
     }
 
+    /// Without `[security]`, either port gives the whole state to whoever reaches it.
+    fn check_unsecured(&self, node: &NodeConfig) -> Result<(), ConfigError> {
+        let ports = [
+            ("node.client_listen", node.client_listen),
+            ("node.peer_listen", node.peer_listen),
+        ];
+        match ports.into_iter().find(|(_, address)| !address.ip().is_loopback()) {
+            Some((key, address)) if !node.trusted_network => Err(self.invalid(key, format!(
+                "is {address}, but a node without [security] listens only on loopback: anyone who reaches the port \
+                 could change every circuit and read the secrets of webhooks. `brama init` writes the files of a \
+                 secured cluster. If you trust everything that reaches the port, set {TRUSTED_NETWORK_KEY} = true \
+                 or {TRUSTED_NETWORK_VARIABLE}=true"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
     /// Also reads the files: a node with `[security]` must never start without it.
     pub(super) fn security(
         &self,
@@ -115,7 +133,9 @@ impl Validator<'_> {
         cluster: &ClusterConfig,
         node: &NodeConfig,
     ) -> Result<Option<SecurityConfig>, ConfigError> {
-        let Some(raw) = raw else { return Ok(None) };
+        let Some(raw) = raw else {
+            return self.check_unsecured(node).map(|()| None);
+        };
         let missing = |key, problem: &str| ConfigError::Missing {
             key,
             problem: problem.to_owned(),

@@ -49,6 +49,7 @@ fn value(config: &Config, key: &str) -> Option<String> {
         history,
         webhooks,
         tuning: _,
+        is_private: _,
     } = config;
     let file = |path: fn(&SecurityConfig) -> &PathBuf| Some(path(security.as_ref()?).display().to_string());
     let public = security
@@ -64,6 +65,7 @@ fn value(config: &Config, key: &str) -> Option<String> {
         "node.peer_listen" => Some(node.peer_listen.to_string()),
         "node.client_address" => Some(node.client_address.clone()),
         "node.peer_address" => Some(node.peer_address.clone()),
+        "node.trusted_network" => Some(node.trusted_network.to_string()),
         "cluster.name" => Some(cluster.name.clone()),
         "cluster.members" => match &cluster.origin {
             OriginConfig::Members(members) => {

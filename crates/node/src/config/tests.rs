@@ -29,6 +29,7 @@ const COMPLETE: &str = r#"
     peer_listen = "[::]:2"
     client_address = "node2.internal:3"
     peer_address = "node2.internal:4"
+    trusted_network = true
     [cluster]
     name = "prod.eu"
     members = [{ id = 1, peer = "node1.internal:4" }, { id = 2, peer = "node2.internal:4" }]
@@ -434,45 +435,78 @@ fn variables_of_other_software_are_ignored() {
 }
 
 #[test]
-fn likely_mistakes_are_errors_in_flags_and_warnings_in_files() {
-    let home = rejection(MINIMAL, &[], &[("node.data_dir", "~/x")]);
-    assert!(home.contains("the shell did not replace"), "{home}");
-    let months = rejection(MINIMAL, &[], &[("defaults.inactive_threshold", "5M")]);
-    assert!(months.contains("which is months"), "{months}");
-    load_text(MINIMAL, &[], &[("defaults.inactive_threshold", "5m")]).expect("minutes");
-    load_text(MINIMAL, &[], &[("cluster.name", "5M")]).expect("a name");
-    let file = format!("{MINIMAL}\n[defaults]\ninactive_threshold = \"5M\"\n");
-    let loaded = load_text(&file, &[], &[]).expect("valid in a file");
-    assert_eq!(loaded.doubts.len(), 1, "{:?}", loaded.doubts);
-    assert!(loaded.doubts[0].contains("defaults.inactive_threshold"));
-    assert_eq!(
-        load_text(MINIMAL, &[], &[])
-            .expect("a valid configuration")
-            .doubts,
-        [""; 0]
-    );
+fn likely_mistakes_are_errors_in_each_layer() {
+    for (key, value, problem) in [
+        ("node.data_dir", "~/x", "no shell has replaced"),
+        ("backup.dir", "~/x", "no shell has replaced"),
+        ("defaults.inactive_threshold", "5M", "which is months"),
+    ] {
+        let (section, name) = key.split_once('.').expect("a key");
+        let mut file: toml::Table = toml::from_str(MINIMAL).expect("TOML");
+        set(&mut file, section, name, value);
+        for text in [
+            rejection(&file.to_string(), &[], &[]),
+            rejection(MINIMAL, &[(&variable(key), value)], &[]),
+            rejection(MINIMAL, &[], &[(key, value)]),
+        ] {
+            assert!(text.starts_with(key) && text.contains(problem), "{text}");
+        }
+    }
+    for meant in [
+        ("node.data_dir", "./~/x"),
+        ("defaults.inactive_threshold", "5m"),
+        ("defaults.inactive_threshold", "5months"),
+        ("cluster.name", "5M"),
+    ] {
+        load_text(MINIMAL, &[], &[meant]).expect("no mistake");
+    }
 }
 
 #[test]
-fn utf_16_files_have_an_error_of_their_own() {
+fn a_file_is_read_as_editors_save_it_or_its_error_names_the_cause() {
     let dir = tempfile::tempdir().expect("a folder");
-    let path = dir.path().join("node.toml");
-    let utf16: Vec<u8> = "\u{feff}[node]"
-        .encode_utf16()
-        .flat_map(u16::to_le_bytes)
-        .collect();
-    for (bytes, expected) in [(&utf16[..], "UTF-16"), (b"x = \"\xe9\"", "not UTF-8")] {
-        std::fs::write(&path, bytes).expect("written");
-        let sources = Sources {
-            file: Some(path.clone()),
-            ..Default::default()
-        };
-        let text = load(&sources).expect_err("no text").to_string();
-        assert!(
-            text.contains(expected) && text.contains("save it as UTF-8"),
-            "{text}"
-        );
+    let sources = Sources {
+        file: Some(dir.path().join("node.toml")),
+        ..Default::default()
+    };
+    let read = |bytes: &[u8]| {
+        std::fs::write(dir.path().join("node.toml"), bytes).expect("written");
+        let loaded = load(&sources).map_err(|error| error.to_string());
+        loaded.map(|loaded| format!("{:?}", loaded.settings))
+    };
+    let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+    let expected = read(MINIMAL.as_bytes()).expect("a valid configuration");
+    let windows = format!("\u{feff}{}", MINIMAL.replace('\n', "\r\n"));
+    for bytes in [
+        utf16(&windows),
+        windows.into(),
+        MINIMAL.replace('\n', "\r").into(),
+    ] {
+        assert_eq!(read(&bytes).as_ref(), Ok(&expected));
     }
+    for (bytes, line, cause) in [
+        (&utf16(MINIMAL)[..], "line 1", "UTF-16 without a byte order mark"),
+        (b"[node]\r# caf\xe9", "line 2", "Latin-1"),
+        (
+            "[node]\nid =\u{a0}1".as_bytes(),
+            "line 2",
+            "\nreplace the character U+00A0",
+        ),
+        (
+            "[log]\nlevel = \u{201c}info\u{201d}".as_bytes(),
+            "line 2",
+            "straight quotes",
+        ),
+        (b"[node]\r\n\x1a", "line 2", "U+001A"),
+    ] {
+        let text = read(bytes).expect_err("no configuration");
+        assert!(text.contains(line) && text.contains(cause), "{text}");
+    }
+    let text = read("[node]\nname = 'a\u{a0}b'".as_bytes()).expect_err("an unknown key");
+    assert!(
+        text.contains("unknown field") && !text.contains("U+00A0"),
+        "{text}"
+    );
 }
 
 #[test]
@@ -617,6 +651,7 @@ fn listening_on_all_interfaces_requires_an_address_for_others() {
     let environment = [
         ("BRAMA_NODE__CLIENT_LISTEN", "0.0.0.0:7401"),
         ("BRAMA_NODE__CLIENT_ADDRESS", "node1:7401"),
+        ("BRAMA_NODE__TRUSTED_NETWORK", "true"),
     ];
     assert_eq!(
         load_text(MINIMAL, &environment, &[])

@@ -41,6 +41,7 @@ pub(super) fn validate(raw: Raw, origins: &Origins<'_>) -> Result<Config, Config
     let history = validator.history(&raw.history)?;
     Ok(Config {
         tuning: brama_control::Tuning::default(),
+        is_private: false,
         backup: validator.backup(raw.backup, &history)?,
         node,
         cluster,
@@ -111,6 +112,7 @@ impl Validator<'_> {
             peer_listen,
             client_address,
             peer_address,
+            trusted_network: raw.trusted_network,
         })
     }
 

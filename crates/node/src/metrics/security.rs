@@ -14,7 +14,7 @@ use crate::security::expiring_tokens::expiring_tokens;
 pub(super) fn write(encoder: &mut Encoder<'_>, security: &Security, replica: &Replica) -> fmt::Result {
     encoder.gauge(
         "brama_security_warnings",
-        "Warnings about ports without protection, and certificates and tokens that expire; `brama cluster status` shows them",
+        "Warnings about the mode `migrate`, and certificates and tokens that expire; `brama cluster status` shows them",
         security.warnings().len() + expiring_tokens(replica).len(),
     )?;
     let tls = security.tls();

@@ -162,28 +162,12 @@ pub(crate) enum SecurityError {
 }
 
 fn warnings(config: &Config) -> Vec<String> {
-    let listening = [
-        ("clients", config.node.client_listen),
-        ("nodes", config.node.peer_listen),
-    ];
-    let public = listening
-        .iter()
-        .filter(|(_, address)| !address.ip().is_loopback());
     match &config.security {
-        None => public
-            .map(|(whom, address)| {
-                format!(
-                    "the port for {whom}, {address}, has neither encryption nor access control: anyone who can reach it \
-                     can open and close every circuit; add [security] to the configuration, or expose the port only to \
-                     a trusted network"
-                )
-            })
-            .collect(),
         Some(security) if security.mode == SecurityMode::Migrate => vec![
             "security.mode is \"migrate\": connections without encryption, and calls without a token, are accepted; set \
              it to \"required\" when all nodes and clients use TLS and tokens"
                 .to_owned(),
         ],
-        Some(_) => Vec::new(),
+        _ => Vec::new(),
     }
 }

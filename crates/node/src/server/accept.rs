@@ -107,7 +107,7 @@ async fn encrypt(
         Ok(Ok(Accepted { stream, identity })) => {
             let is_encrypted = matches!(stream, Transport::Tls(_));
             let peer = Peer::new(from.ip().to_canonical(), identity, is_encrypted);
-            Some(Connection::new(stream, slot, &cut, Some(peer.into())))
+            Some(Connection::new(stream, slot, &cut, peer.into()))
         }
         Ok(Err(error)) => {
             tracing::debug!(%from, %error, "refused a client connection");
@@ -171,7 +171,13 @@ impl Acceptor {
             self.waiting.add(spare, self.limit.max_spare() / 2);
         }
         let Some(tls) = self.tls.clone() else {
-            return Some(Connection::new(Transport::Plain(stream), slot, &self.cut, None));
+            let peer = Peer::new(from.ip().to_canonical(), None, false);
+            return Some(Connection::new(
+                Transport::Plain(stream),
+                slot,
+                &self.cut,
+                peer.into(),
+            ));
         };
         let handshake = encrypt(stream, from, slot, tls, self.cut.clone()).boxed();
         self.handshakes.push(match spare {

@@ -39,7 +39,7 @@ pub(crate) struct Connection {
     slot: ConnectionSlot,
     /// Set after its eviction: the end of the time for its last response, and its next deadline.
     eviction: Option<(Instant, Pin<Box<Sleep>>)>,
-    peer: Option<Arc<Peer>>,
+    peer: Arc<Peer>,
 }
 
 impl Connection {
@@ -47,7 +47,7 @@ impl Connection {
         stream: Stream,
         slot: ConnectionSlot,
         cut: &CancellationToken,
-        peer: Option<Arc<Peer>>,
+        peer: Arc<Peer>,
     ) -> Self {
         // Otherwise a response can wait 40 ms for the client's delayed acknowledgement. If this
         // fails, the client has disconnected already, and the first read reports that.
@@ -66,8 +66,8 @@ impl Connection {
         }
     }
 
-    /// Whose connection it is. `None`: the node has no access control.
-    pub(super) fn peer(&self) -> Option<Arc<Peer>> {
+    /// Whose connection it is.
+    pub(super) fn peer(&self) -> Arc<Peer> {
         self.peer.clone()
     }
 

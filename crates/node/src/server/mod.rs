@@ -109,8 +109,7 @@ struct ConnectionService<S> {
     services: Arc<Services<S>>,
     pending_calls: PendingCalls,
     exchanges: Arc<Exchanges>,
-    /// `None` without access control.
-    peer: Option<Arc<Peer>>,
+    peer: Arc<Peer>,
     address: Option<IpAddr>,
     spare: Option<Arc<Spare>>,
     limit: Arc<ConnectionLimit>,
@@ -201,7 +200,7 @@ impl<S: GrpcService> Service<Request<Incoming>> for ConnectionService<S> {
         };
         let response = match &self.services.access {
             None => run_from(self.address, respond(request)).boxed(),
-            Some(access) => access.respond(self.peer.as_ref(), request, respond),
+            Some(access) => access.respond(&self.peer, request, respond),
         };
         let response = response.map_ok(move |response| {
             let mut response = match stream {

@@ -24,6 +24,7 @@ mod discard;
 mod durable_dir;
 mod handle;
 mod out_of_service;
+mod private;
 mod restored;
 mod stopped;
 
@@ -230,6 +231,7 @@ impl DataDir {
             None => create(path, node_id, cluster_name)?,
         };
         complete(path)?;
+        private::exclude_others(path);
         Ok(Self {
             path: path.to_path_buf(),
             identity: Mutex::new(identity),
@@ -538,6 +540,8 @@ fn failed(action: &'static str, path: &Path) -> impl Fn(io::Error) -> DataDirErr
 const IDENTITY_FILE: &str = "identity.json";
 const LOCK_FILE: &str = "lock";
 const LOG_FOLDER: &str = "log";
+/// A new file system has it.
+const LOST_AND_FOUND: &str = "lost+found";
 const NEW_LOG_FOLDER: &str = "log.new";
 const SNAPSHOTS_FOLDER: &str = "snapshots";
 /// Our files are smaller. More bytes are not read.

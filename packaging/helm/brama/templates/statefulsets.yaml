@@ -112,6 +112,10 @@ spec:
               value: {{ include "brama.tlsFile" (list $ $file) }}
             {{- end }}
             {{- end }}
+            {{- else }}
+            # Not in the file: a pod of 0.13.0 that restarts before it is updated exits on the key.
+            - name: BRAMA_TRUSTED_NETWORK
+              value: "true"
             {{- end }}
             {{- if and .Values.backupClaim (not (dig "backup" "dir" "" (.Values.config | default dict))) }}
             - name: BRAMA_BACKUP__DIR

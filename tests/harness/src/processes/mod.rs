@@ -15,6 +15,8 @@ pub use readiness::{leader, status, wait_until_ready};
 
 /// The path of the binary. Without it, the binary beside this program is used.
 const BINARY_VARIABLE: &str = "BRAMA_BIN";
+/// The variable that lets a node without `[security]` listen on a host of a test's own network.
+pub const TRUSTED_NETWORK: (&str, &str) = ("BRAMA_TRUSTED_NETWORK", "true");
 /// How often a cluster tries to start with other ports.
 pub const START_ATTEMPTS: u32 = 3;
 

@@ -14,7 +14,7 @@ use nix::unistd::Pid;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{PortTaken, command};
+use super::{PortTaken, TRUSTED_NETWORK, command};
 use crate::spec::NodeSpec;
 
 /// How often the state of an ending process is checked.
@@ -134,6 +134,7 @@ impl Node {
             .arg("serve")
             .arg("--config")
             .arg(self.config_path())
+            .envs(self.host.is_some().then_some(TRUSTED_NETWORK))
             .envs(self.env.iter().map(|(key, value)| (key, value)))
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)

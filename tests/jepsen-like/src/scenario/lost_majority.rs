@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use brama_client::Mode;
-use brama_harness::processes::{command, find_binary};
+use brama_harness::processes::{TRUSTED_NETWORK, command, find_binary};
 use parking_lot::Mutex;
 use serde_json::Value;
 use tokio_util::sync::CancellationToken;
@@ -186,6 +186,7 @@ async fn recover(cluster: &Cluster, survivor: usize) -> Result<Vec<u64>> {
     std::fs::rename(node.data_dir(), &old)?;
     let (mut recover, mut inspect) = (command(&find_binary()?), command(&find_binary()?));
     recover
+        .envs([TRUSTED_NETWORK])
         .arg("recover")
         .arg(old)
         .arg("--config")

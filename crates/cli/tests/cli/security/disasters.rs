@@ -252,8 +252,8 @@ fn a_tried_backup_touches_nothing_of_the_real_cluster() {
     site.wait_for_log("copy", "}\n");
     let ready: Value = serde_json::from_str(&site.read("copy.log")).unwrap();
     let on_copy = format!(
-        "unset BRAMA_CA BRAMA_TOKEN_FILE; export BRAMA_ENDPOINTS={}",
-        ready["endpoint"]
+        "unset BRAMA_CA BRAMA_TOKEN_FILE; export BRAMA_ENDPOINTS={} BRAMA_TOKEN={}",
+        ready["endpoint"], ready["token"]
     );
     site.sh(&format!(
         "{on_copy}; brama webhook resume pager; brama open kept; ! brama webhook test pager"

@@ -285,7 +285,11 @@ impl Site {
 
     /// Lets a node read its files now.
     pub(crate) fn hang_up(&self, id: usize) {
-        send_signal(&self.processes[&format!("node{id}")], "HUP");
+        self.signal(id, "HUP");
+    }
+
+    pub(crate) fn signal(&self, id: usize, signal: &str) {
+        send_signal(&self.processes[&format!("node{id}")], signal);
     }
 
     /// Creates `<name>.crt` and `<name>.key` with openssl. `ca`: the name of its issuer's files.

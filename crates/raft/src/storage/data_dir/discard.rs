@@ -22,6 +22,13 @@ const CONTENT: [&str; 11] = [
     IDENTITY_FILE,
 ];
 
+/// The names in [`CONTENT`], each after that of its draft.
+pub(super) fn content_names() -> impl Iterator<Item = String> {
+    CONTENT
+        .iter()
+        .flat_map(|name| [format!("{name}.new"), (*name).to_owned()])
+}
+
 /// Whether a node has used this directory. Blocks.
 pub fn is_data_dir(path: &Path) -> bool {
     path.join(IDENTITY_FILE).exists()
@@ -54,10 +61,7 @@ pub fn discard(path: &Path) -> Result<(), DataDirError> {
 
 /// Call with the lock.
 pub(super) fn remove_content(folder: &Path) -> Result<(), DataDirError> {
-    let mut names = CONTENT
-        .iter()
-        .flat_map(|name| [format!("{name}.new"), (*name).to_owned()]);
-    names.try_for_each(|name| remove(&folder.join(name)))
+    content_names().try_for_each(|name| remove(&folder.join(name)))
 }
 
 fn remove(path: &Path) -> Result<(), DataDirError> {

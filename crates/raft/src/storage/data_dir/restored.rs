@@ -15,15 +15,14 @@ use brama_core::command::ClusterId;
 use brama_core::format::snapshot::Frozen;
 
 use super::{
-    DataDir, DataDirError, Identity, LOCK_FILE, complete, create, discard, durable_dir, exists, failed,
-    has_cluster, is_data_dir, lock, read_short, sync_folder, write_identity, write_json,
+    DataDir, DataDirError, Identity, LOCK_FILE, LOST_AND_FOUND, complete, create, discard, durable_dir,
+    exists, failed, has_cluster, is_data_dir, lock, private, read_short, sync_folder, write_identity,
+    write_json,
 };
 
 const FILE: &str = "restored.state";
 const DRAFT: &str = "restored.state.new";
 const PLAN_FILE: &str = "restored.json";
-/// A new file system has it.
-const LOST_AND_FOUND: &str = "lost+found";
 const BUFFER_BYTES: usize = 1024 * 1024;
 
 /// A member of the cluster that a restored state is from. Backups store it as JSON.
@@ -93,6 +92,7 @@ impl NewDataDir {
         };
         write_identity(path, &identity)?;
         complete(path)?;
+        private::exclude_others(path);
         Ok(new)
     }
 

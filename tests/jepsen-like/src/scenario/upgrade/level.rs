@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use brama_harness::processes::command;
+use brama_harness::processes::{TRUSTED_NETWORK, command};
 use serde_json::Value;
 use tokio::process::Command;
 
@@ -146,6 +146,7 @@ pub(super) async fn expect_old_release_rejects(
     let path = folder.join("node.toml");
     std::fs::write(&path, toml::to_string(&config)?)?;
     let running = Command::from(command(old))
+        .envs([TRUSTED_NETWORK])
         .arg("serve")
         .arg("--config")
         .arg(&path)

@@ -17,6 +17,7 @@ use super::source::{Choice, warn_without_majority};
 use super::summary::Summary;
 use crate::config::ConfigArgs;
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
+use crate::process;
 
 /// `brama restore ..`
 #[derive(Args, Debug)]
@@ -62,6 +63,7 @@ struct Target {
 }
 
 pub(crate) async fn restore(args: Restore) -> CommandResult {
+    process::create_private_files();
     let loaded = args.target.node.load()?;
     let is_checked = !args.force && check_no_majority(&loaded.config, &[]).await?;
     let Some(file) = &args.file else {
@@ -145,6 +147,7 @@ fn print_next_step(config: &Config) -> CommandResult {
 }
 
 pub(crate) async fn recover(args: Recover) -> CommandResult {
+    process::create_private_files();
     let loaded = args.target.node.load()?;
     let node = read_node(&args.source)?;
     if !args.force {
