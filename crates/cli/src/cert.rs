@@ -1,8 +1,8 @@
 //! `brama cert`: creates the certificates of a cluster.
 
-use std::fs::OpenOptions;
-use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs::Permissions;
+use std::io::Write as _;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -114,6 +114,14 @@ pub(crate) fn run(command: CertCommand) -> CommandResult {
             (name, issued, args.output)
         }
         CertCommand::Client(args) => {
+            let key = args.output.out.join(format!("{}.key", args.name));
+            if key
+                .canonicalize()
+                .is_ok_and(|key| args.signing.ca_key.canonicalize().ok() == Some(key))
+            {
+                let text = format!("{} is the key of the CA", key.display());
+                return Err(CommandError::usage(text).with_hint("give the client another name, or use --out"));
+            }
             let old = args.output.replaced(&args.name);
             let identity = identity(args.signing.cluster(&old), |cluster| {
                 Identity::client(cluster, &args.name)
@@ -167,7 +175,7 @@ fn warn(text: &str) {
 impl OutputArgs {
     /// The names in the certificate that the command replaces.
     fn replaced(&self, name: &str) -> Names {
-        let text = std::fs::read_to_string(self.out.join(format!("{name}.crt")));
+        let text = brama_tls::read_pem(&self.out.join(format!("{name}.crt")));
         text.ok().and_then(|text| Names::of(&text)).unwrap_or_default()
     }
 }
@@ -183,7 +191,7 @@ impl SigningArgs {
 
     fn issue(&self, identity: &Identity, hosts: &[String], out: &Path) -> Result<Issued, CommandError> {
         let path = self.ca_key.display();
-        let key = std::fs::read_to_string(&self.ca_key).map_err(|error| {
+        let key = brama_tls::read_pem(&self.ca_key).map_err(|error| {
             let text = format!("cannot read the key of the CA, {path}: {error}");
             CommandError::usage(text).with_hint("`brama cert ca` creates a CA, and --ca-key names its key")
         })?;
@@ -218,7 +226,7 @@ impl SigningArgs {
     fn authority(&self, key: &str, out: &Path) -> Result<Option<Authority>, CommandError> {
         let read = |path: &Path| {
             let (shown, key_path) = (path.display(), self.ca_key.display());
-            let certificates = std::fs::read_to_string(path).map_err(|error| {
+            let certificates = brama_tls::read_pem(path).map_err(|error| {
                 CommandError::usage(format!("cannot read the certificate of the CA, {shown}: {error}"))
             })?;
             Authority::new(key, &certificates).map_err(|error| {
@@ -260,34 +268,34 @@ pub(crate) fn write(
         folder.join(format!("{name}.crt")),
         folder.join(format!("{name}.key")),
     );
+    // A certificate whose key is in a safe place must not get another key.
+    check_free(&certificate, replace)?;
     write_file(&key, &issued.key, true, replace)?;
     write_file(&certificate, &issued.certificate, false, replace)?;
     Ok([certificate, key])
 }
 
+fn check_free(path: &Path, replace: bool) -> CommandResult {
+    if replace || !path.exists() {
+        return Ok(());
+    }
+    let text = format!("{} exists already", path.display());
+    Err(CommandError::new(ExitCode::AlreadyExists, text)
+        .with_hint("--replace writes it again; nothing was changed"))
+}
+
 /// Writes a file. A secret one can be read only by its owner.
 pub(crate) fn write_file(path: &Path, text: &str, is_secret: bool, replace: bool) -> CommandResult {
-    if !replace && path.exists() {
-        let text = format!("{} exists already", path.display());
-        return Err(CommandError::new(ExitCode::AlreadyExists, text)
-            .with_hint("--replace writes it again; nothing was changed"));
-    }
+    check_free(path, replace)?;
     // A node may read the file at any time, so the new one replaces it as a whole.
-    let new = path.with_extension("new");
     let written = (|| {
-        match std::fs::remove_file(&new) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
         let mode = if is_secret { SECRET } else { PUBLIC };
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create_new(true)
-            .mode(mode)
-            .open(&new)?;
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        std::fs::rename(&new, path)
+        let mut new = tempfile::Builder::new()
+            .permissions(Permissions::from_mode(mode))
+            .tempfile_in(path.parent().unwrap_or(path))?;
+        new.write_all(text.as_bytes())?;
+        new.as_file().sync_all()?;
+        new.persist(path).map(drop).map_err(|error| error.error)
     })();
     written.map_err(|error| failed(path, &error))
 }

@@ -3,6 +3,7 @@
 mod backups;
 mod bounded;
 mod certificates;
+mod defaults;
 mod disasters;
 mod expiring_tokens;
 mod monitor;
@@ -86,10 +87,10 @@ fn a_cluster_of_init_needs_a_token_from_the_beginning() {
         );
         assert!(lost.code == 2 && lost.err.contains(&out), "{lost:?}");
     }
-    for (flags, code) in [(&[][..], 0), (&["--must-exist"], 3)] {
+    for flags in [&[][..], &["--must-exist"]] {
         let revoked = run(&admin, &[&["token", "revoke", "lost"], flags].concat());
         assert!(
-            revoked.code == code && revoked.err.contains("no token \"lost\""),
+            revoked.code == 3 && revoked.err.contains("no token \"lost\""),
             "{revoked:?}"
         );
     }

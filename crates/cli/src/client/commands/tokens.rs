@@ -77,9 +77,9 @@ pub(crate) struct Revoke {
     /// Name of the token
     #[arg(value_name = "NAME")]
     name: String,
-    /// Exit with 3 if there is no such token
-    #[arg(long)]
-    must_exist: bool,
+    /// Exit with 3 if there is no such token, which is the default
+    #[arg(long = "must-exist")]
+    _must_exist: bool,
     #[command(flatten)]
     caller: CallerArgs,
     #[command(flatten)]
@@ -278,23 +278,16 @@ async fn revoke(args: Revoke) -> CommandResult {
         origin: caller::origin(),
     };
     let response = args.connection.call(request).await?;
+    // After a mistyped name, the token that was meant is still valid.
     if !response.existed {
         let text = format!("there is no token {:?}", args.name);
-        let hint = "`brama token list` shows the tokens that are still valid";
-        if args.must_exist {
-            return Err(CommandError::new(ExitCode::NotFound, text).with_hint(hint));
-        }
-        eprint_line(&format!("warning: {text}; {hint}"));
+        return Err(CommandError::new(ExitCode::NotFound, text)
+            .with_hint("`brama token list` shows the tokens that are still valid"));
     }
     if args.connection.json {
         return print_json(&response);
     }
-    let text = if response.existed {
-        "revoked"
-    } else {
-        "there is no such token"
-    };
-    Ok(writeln!(std::io::stdout(), "{text}")?)
+    Ok(writeln!(std::io::stdout(), "revoked")?)
 }
 
 /// Parses how long a token is valid.

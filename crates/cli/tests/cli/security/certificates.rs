@@ -139,11 +139,11 @@ fn cert_keeps_names_and_says_what_will_not_work() {
 #[test]
 fn problems_with_local_files_are_named_before_connecting() {
     let mut site = Site::init(1);
-    site.sh(r"touch empty; printf '\xff\xfeb\0' > wide");
+    site.sh(r"touch empty; printf 'b\0r\0' > wide");
     for command in ["list", "success x", "events", "cluster status", "top --once"] {
         for (options, text) in [
             ("--token-file missing", "the token file missing"),
-            ("--token-file wide", "UTF-8"),
+            ("--token-file wide", "UTF-16 without a byte order mark"),
             ("--ca empty", "empty has no certificate"),
             ("--cert node1.crt --key ca.key", "not the key of node1.crt"),
         ] {
@@ -158,4 +158,14 @@ fn problems_with_local_files_are_named_before_connecting() {
     }
     site.start(&[1]);
     site.says("BRAMA_TOKEN=other brama token list", 0, "BRAMA_TOKEN is ignored");
+    // As PowerShell's `>` writes them.
+    for name in ["admin.token", "ca.crt"] {
+        let wide: Vec<_> = site
+            .read(name)
+            .encode_utf16()
+            .flat_map(u16::to_le_bytes)
+            .collect();
+        std::fs::write(site.path(name), wide).unwrap();
+    }
+    site.sh("brama token list");
 }
