@@ -58,7 +58,9 @@ class Library:
 
 def start_driver(owner: ExitStack, language: str, cluster: Cluster) -> Driver:
     """Returns when the program has loaded its libraries."""
-    driver = Driver(owner, [f"tests/integrations/sdks/{language}/driver", "start"], cluster.environment | _ISOLATION)
+    driver = Driver(
+        owner, [f"tests/integrations/sdks/{language}/driver", "start"], cluster.environment | _ISOLATION
+    )
     driver.ask("libraries")
     return driver
 
