@@ -33,7 +33,9 @@ public final class Driver {
   private String message = "";
 
   Driver(Map<String, String> variables) {
-    this.variables = variables;
+    this.variables = new HashMap<>(variables);
+    // The scenarios look for the text of `error`.
+    this.variables.putIfAbsent("BRAMA_REASONS", "text");
   }
 
   public static void main(String[] arguments) throws IOException {
