@@ -149,7 +149,12 @@ impl FeatureLevel {
     /// - The idle time of a selector leaves out the stalls of the cluster.
     /// - The cleanup keeps a closed circuit with an incident as long as an open one.
     pub const THIRTEENTH: Self = Self(13);
-    /// The level of Brama 0.14.0.
+    /// Differences to the thirteenth level:
+    ///
+    /// - The [rules of classes](crate::policy::ClassRules) merge, within a layer and across layers.
+    ///   Rules that were stored earlier keep replacing those of lower layers.
+    /// - A cluster that begins at this level has a [lineage](crate::Machine::lineage).
+    /// - A bulk command removes a closed circuit with an incident only by force.
     pub const FOURTEENTH: Self = Self(14);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::FOURTEENTH;
@@ -308,6 +313,12 @@ features! {
     selects_without_stalls: THIRTEENTH,
     /// The cleanup does not take a circuit with an incident for a healthy one.
     keeps_idle_incidents: THIRTEENTH,
+    /// The rules of classes merge with those of earlier commands and of lower layers.
+    merges_class_rules: FOURTEENTH,
+    /// A new cluster keeps its first id, which is part of the keys of its alerts.
+    has_lineage: FOURTEENTH,
+    /// A bulk command removes a closed circuit with an incident only by force.
+    spares_incidents: FOURTEENTH,
 }
 
 impl Default for FeatureLevel {
@@ -456,6 +467,7 @@ since!(since_10, since_10_or_left_out, super::FeatureLevel::TENTH);
 since!(since_11, since_11_or_left_out, super::FeatureLevel::ELEVENTH);
 since!(since_12, since_12_or_left_out, super::FeatureLevel::TWELFTH);
 since!(since_13, since_13_or_left_out, super::FeatureLevel::THIRTEENTH);
+since!(since_14, since_14_or_left_out, super::FeatureLevel::FOURTEENTH);
 
 #[cfg(test)]
 mod tests {

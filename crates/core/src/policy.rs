@@ -4,12 +4,13 @@
 //! [profile], then from the runtime global policy, then from the bootstrap
 //! defaults, then from the [built-in](built_in) values.
 
-use std::collections::BTreeMap;
+use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
 pub mod built_in;
 mod change;
+mod class_rules;
 mod classes;
 pub mod deployment;
 mod effective;
@@ -27,6 +28,7 @@ mod warnings;
 
 pub(crate) use self::change::OptionSet;
 pub use self::change::PolicyChange;
+pub use self::class_rules::ClassRules;
 pub use self::classes::class_entry;
 pub use self::effective::EffectivePolicy;
 pub(crate) use self::origin::inherited_options;
@@ -37,7 +39,6 @@ use self::table::{FIRST_OPTIONS, OPTIONS};
 
 use crate::feature_level::FeatureLevel;
 use crate::status::state::StateName;
-use crate::types::ids::Name;
 
 /// How long a circuit stays open before it half-opens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,10 +80,6 @@ pub enum ClassRule {
     /// The failures count as ignored outcomes.
     Ignored,
 }
-
-/// The rules of error classes, by the name of the class: 1 to 64 bytes without control characters.
-/// `4xx` and `5xx` also name ranges of HTTP statuses: see [`class_entry`].
-pub type ClassRules = BTreeMap<Name, ClassRule>;
 
 /// The options that are set on a circuit or for the cluster. Options that are `None` are inherited.
 ///
@@ -141,7 +138,7 @@ pub struct Policy {
     /// sessions. 1 to 16. Reports without a session count as one.
     #[serde(with = "crate::feature_level::since_3")]
     pub min_reporters: Option<u32>,
-    /// The rules of error classes. At most 16. They are inherited as a whole.
+    /// The rules of error classes. At most 16. They are inherited class by class.
     #[serde(with = "crate::feature_level::since_3")]
     pub classes: Option<ClassRules>,
     /// The number of failed probes that open a half-open circuit again. At least 1.
@@ -227,6 +224,9 @@ impl Policy {
     pub(crate) fn levels(&self) -> impl Iterator<Item = (&OptionSpec, FeatureLevel)> {
         OPTIONS.iter().filter_map(|option| match option.value(self)? {
             spec::Value::Window(Window::Calls(..10)) => Some((option, FeatureLevel::SEVENTH)),
+            spec::Value::Classes(rules) if rules.removed().next().is_some() => {
+                Some((option, FeatureLevel::FOURTEENTH))
+            }
             _ => Some((option, option.level)),
         })
     }
@@ -245,8 +245,35 @@ impl Policy {
     /// This policy, with all options of the first release as `first` has them: set or not. For
     /// clients that do not know the others.
     pub(crate) fn with_first_options_of(&self, first: &Self) -> Self {
-        self.overlaid(first)
-            .with(OptionSet((1 << FIRST_OPTIONS) - 1), first)
+        let first_options = OptionSet((1 << FIRST_OPTIONS) - 1);
+        self.with(first_options.union(OptionSet::of(first)), first)
+    }
+
+    /// This policy, with the options that `over` sets. The rules of classes merge: see
+    /// [`ClassRules`].
+    #[must_use]
+    pub fn overlaid(&self, over: &Self) -> Self {
+        let mut all = self.with(OptionSet::of(over), over);
+        if let (Some(higher), Some(lower)) = (&over.classes, &self.classes) {
+            all.classes = Some(higher.over(lower));
+        }
+        all
+    }
+
+    /// The policy of a command as a layer stores it: see [`ClassRules::stored`].
+    pub(crate) fn stored<'a>(
+        &self,
+        level: FeatureLevel,
+        earlier: impl IntoIterator<Item = &'a Self>,
+    ) -> Cow<'_, Self> {
+        let Some(classes) = &self.classes else {
+            return Cow::Borrowed(self);
+        };
+        let earlier = earlier.into_iter().filter_map(|policy| policy.classes.as_ref());
+        Cow::Owned(Self {
+            classes: Some(classes.stored(level, earlier)),
+            ..self.clone()
+        })
     }
 
     /// Makes the circuit or the cluster inherit an option again.

@@ -181,6 +181,13 @@ impl Selector {
             .is_none_or(|pattern| pattern.matches(&name.identifier))
     }
 
+    /// The only name that can match. `None`: several can.
+    pub fn only_name(&self) -> Option<CircuitName> {
+        let is_exact = |pattern: &Option<Pattern>| pattern.as_ref().is_some_and(|each| each.wildcards() == 0);
+        self.first_name()
+            .filter(|_| is_exact(&self.scope) && is_exact(&self.identifier))
+    }
+
     /// Whether the conditions for metadata are met.
     pub fn matches_metadata(&self, metadata: &Metadata) -> bool {
         let holds = |(key, pattern): &(Name, Pattern)| {

@@ -101,14 +101,20 @@ fn values(kind: Kind) -> Value {
         Kind::Switch => json!({ "type": "boolean" }),
         Kind::Strategy => json!({ "enum": ["fixed", "progressive"] }),
         Kind::OpenOrClosed => json!({ "enum": ["open", "closed"] }),
-        Kind::Classes => json!({ "anyOf": [
-            {
-                "type": "object", "maxProperties": MAX_CLASSES,
-                "additionalProperties": { "anyOf": [count(u32::MAX), { "enum": ["off", "ignored"] }] },
-            },
-            { "type": "array", "maxItems": MAX_CLASSES, "items": text(r".+= ?(\d+|off|ignored)", &["timeout=3"]) },
-            { "enum": ["none"] },
-        ] }),
+        Kind::Classes => {
+            // As many classes as have a rule can also have none.
+            let max = 2 * MAX_CLASSES;
+            let rules = json!({
+                "type": "object", "maxProperties": max,
+                "additionalProperties": { "anyOf": [count(u32::MAX), { "enum": ["off", "ignored", "none"] }] },
+            });
+            json!({ "anyOf": [
+                rules,
+                { "type": "object", "required": ["only"], "properties": { "only": rules }, "maxProperties": 1 },
+                { "type": "array", "maxItems": max, "items": text(r".+= ?(\d+|off|ignored|none)", &["timeout=3"]) },
+                { "enum": ["none"] },
+            ] })
+        }
     }
 }
 

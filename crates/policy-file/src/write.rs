@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap};
 use brama_core::Refusal;
 use brama_core::policy::ClassRule;
 use brama_core::policy::spec::{Kind, OPTIONS, Value};
-use brama_proto::convert::{self, OFF, option_text, parse_rate, rate_text};
+use brama_proto::convert::{self, NO_CLASSES, OFF, option_text, parse_rate, rate_text};
 use brama_proto::v1;
 
 use crate::binding;
@@ -154,13 +154,18 @@ pub(crate) fn value(kind: Kind, value: Value<'_>) -> String {
         Value::Fraction(&rate) if rate < MIN_PERCENT || parse_rate(&rate_text(rate)) != Some(rate) => {
             format!("{rate:?}")
         }
-        Value::Classes(rules) if !rules.is_empty() => {
-            let rules = rules.iter().map(|(class, rule)| match rule {
+        Value::Classes(rules) if !rules.is_empty() || !rules.replaces() => {
+            let set = rules.iter().map(|(class, rule)| match rule {
                 ClassRule::MaxAttempts(u32::MAX) => format!("{} = \"{OFF}\"", key(class)),
                 ClassRule::MaxAttempts(max) => format!("{} = {max}", key(class)),
                 _ => format!("{} = \"ignored\"", key(class)),
             });
-            format!("{{ {} }}", rules.collect::<Vec<_>>().join(", "))
+            let removed = (rules.removed()).map(|class| format!("{} = \"{NO_CLASSES}\"", key(class)));
+            let table = format!("{{ {} }}", Vec::from_iter(set.chain(removed)).join(", "));
+            match rules.replaces() {
+                true => format!("{{ only = {table} }}"),
+                false => table,
+            }
         }
         _ => quoted(&text),
     }

@@ -31,7 +31,7 @@ def before_load_schema(
             {
                 "type": "object",
                 "properties": shared | {action: fields[action]},
-                "required": [action],
+                "required": ["selector", action],
                 "additionalProperties": False,
             }
             for action in actions
@@ -104,6 +104,10 @@ def before_call(
                         for key, value in entries.items()
                         if len(key.encode()) <= 64
                     }
+            # A class has a rule or none, and a change by hand must fit the rules that stay.
+            if "rules" in message or "remove" in message:
+                message.pop("remove", None)
+                message["replace"] = True
             # These two are compared with each other, and with inherited ones.
             if isinstance(policy := message.get("policy"), dict):
                 policy.pop("initial_expiry_ms", None)

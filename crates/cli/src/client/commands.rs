@@ -5,6 +5,7 @@ mod audit;
 mod backup;
 mod bulk;
 mod circuits;
+mod class_rules;
 mod cluster;
 mod events;
 mod fleet;

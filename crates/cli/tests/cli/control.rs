@@ -1,6 +1,7 @@
 //! Modes, profiles and bulk commands: JSON, many circuits, and unknown outcomes. The text output is
 //! in `golden/control.trycmd` and `golden/profile.trycmd`.
 
+mod class_rules;
 mod generated_policies;
 mod policy_effects;
 mod policy_files;
@@ -234,6 +235,57 @@ fn modes_and_profiles_print_json() {
         "{}",
         none.err
     );
+}
+
+#[test]
+fn a_new_binding_takes_no_circuit_from_its_profile() {
+    let cluster = OneNode::start("");
+    let set = |more: &[&str]| {
+        cluster
+            .run(&[&["profile", "set", "http"], more].concat())
+            .expect(0)
+    };
+    let bound = |name| {
+        let status = cluster.run(&["register", name, "--if-exists", "keep", "--json"]);
+        status.expect(0).json()["circuit"]["policy"]["profile"] == "http"
+    };
+    set(&["--bind", "name=a"]);
+    set(&["--bind", "name=b"]);
+    assert_eq!(["a", "b", "c"].map(bound), [true, true, false]);
+    assert!(set(&["--bind", "name=a"]).out.starts_with("http, unchanged"));
+    set(&["--clear", "bindings", "--bind", "name=c"]);
+    assert_eq!(["a", "b", "c"].map(bound), [false, false, true]);
+}
+
+#[test]
+fn a_bulk_request_needs_a_selector() {
+    let cluster = OneNode::start("");
+    cluster.run(&["register", "a"]).expect(0);
+    let post = |path, body| crate::support::http::request(&cluster.endpoints[0], "POST", path, body);
+    for (path, body) in [
+        ("/v1/bulk", r#"{"unregister": {}}"#),
+        ("/v1/bulk", r#"{"selector": null, "unregister": {}}"#),
+        ("/v1/bulk/preview", r#"{"command": {"unregister": {}}}"#),
+    ] {
+        let (status, error) = post(path, body);
+        assert_eq!(status, 400, "{body}");
+        assert!(error.contains("selector") && !error.contains("leave"), "{error}");
+    }
+    let refused = tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let address = format!("http://{}", cluster.endpoints[0]);
+        let mut client = v1::control_client::ControlClient::connect(address).await.unwrap();
+        let request = v1::BulkRequest {
+            unregister: Some(v1::BulkUnregister::default()),
+            ..Default::default()
+        };
+        client.bulk(request).await.unwrap_err()
+    });
+    assert!(refused.message().starts_with("selector is missing"), "{refused}");
+    cluster.run(&["status", "a"]).expect(0);
+
+    cluster.run(&["reset", "--select", "all"]).expect(0);
+    assert_eq!(post("/v1/bulk", r#"{"selector": {}, "unregister": {}}"#).0, 200);
+    cluster.run(&["status", "a"]).expect(3);
 }
 
 #[test]

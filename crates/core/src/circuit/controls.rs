@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::event::incident::OngoingIncident;
 use crate::policy::deployment::Declarer;
-use crate::policy::{OptionSet, Policy};
+use crate::policy::{ClassRules, OptionSet, Policy};
 use crate::status::mode::ModeSetting;
 use crate::webhook::Outage;
 
@@ -42,6 +42,9 @@ pub(crate) struct Controls {
     pub(crate) outages: Vec<Outage>,
     #[serde(with = "crate::feature_level::since_12")]
     pub(crate) registration: Registration,
+    /// The rules of classes that `Configure` has set, if other layers add to them.
+    #[serde(with = "crate::feature_level::since_14")]
+    pub(crate) configured_classes: Option<Arc<ClassRules>>,
 }
 
 /// Where the registered options and the metadata of a circuit come from. The cleanup keeps those

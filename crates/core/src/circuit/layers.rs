@@ -16,11 +16,11 @@ impl Circuit {
             file,
             code: Settings::default(),
         };
-        let stored = self
-            .controls
-            .as_ref()
-            .and_then(|controls| controls.code.as_deref());
-        layers.code = match stored {
+        let controls = self.controls.as_ref();
+        if let Some(classes) = controls.and_then(|controls| controls.configured_classes.as_deref()) {
+            layers.hand.policy.classes = Some(classes.clone());
+        }
+        layers.code = match controls.and_then(|controls| controls.code.as_deref()) {
             Some(code) => code.clone().into(),
             None => merged.without(layers.above_code()),
         };
@@ -29,11 +29,14 @@ impl Circuit {
 
     /// Stores what [`Circuit::layers`] needs besides the merged options and the entry.
     pub(crate) fn remember_layers(&mut self, layers: &Layers) {
-        let is_hidden = layers.merged().without(layers.above_code()) != layers.code;
+        let (merged, classes) = (layers.merged(), &layers.hand.policy.classes);
+        let is_hidden = merged.without(layers.above_code()) != layers.code;
         self.change_controls(|controls| {
             if controls.configured.is_some() || !layers.hand.is_empty() {
                 controls.configured = Some(layers.hand.fields());
             }
+            let is_merged = *classes != merged.policy.classes;
+            controls.configured_classes = classes.clone().filter(|_| is_merged).map(Arc::new);
             controls.code = is_hidden.then(|| Arc::new(layers.code.policy.clone()));
         });
     }

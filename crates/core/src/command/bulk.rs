@@ -66,7 +66,8 @@ pub enum BulkAction {
     },
     /// Removes the circuit. Needs feature level 8.
     Unregister {
-        /// Also remove it if it is not closed or has a mode. Otherwise it counts as refused.
+        /// Also remove it if it is not closed, or has an incident or a mode. Otherwise it counts as
+        /// refused.
         force: bool,
     },
 }

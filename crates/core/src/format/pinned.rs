@@ -7,6 +7,7 @@
 
 mod eighth;
 mod eleventh;
+mod fourteenth;
 mod layers;
 mod limits;
 mod ninth;
@@ -59,7 +60,7 @@ use crate::tables::session::Session;
 use crate::types::ids::{CircuitId, ClusterId, PermitId};
 use crate::{CircuitName, ClusterTime, Machine, Metadata, Summary};
 
-const LEVELS: [(FeatureLevel, &str); 13] = [
+const LEVELS: [(FeatureLevel, &str); 14] = [
     (FeatureLevel::FIRST, include_str!("pinned/level_1")),
     (FeatureLevel::SECOND, include_str!("pinned/level_2")),
     (FeatureLevel::THIRD, include_str!("pinned/level_3")),
@@ -73,6 +74,7 @@ const LEVELS: [(FeatureLevel, &str); 13] = [
     (FeatureLevel::ELEVENTH, include_str!("pinned/level_11")),
     (FeatureLevel::TWELFTH, include_str!("pinned/level_12")),
     (FeatureLevel::THIRTEENTH, include_str!("pinned/level_13")),
+    (FeatureLevel::FOURTEENTH, include_str!("pinned/level_14")),
 ];
 
 #[test]
@@ -249,6 +251,12 @@ fn lines(level: FeatureLevel) -> String {
             add("snapshot", snapshot, &());
         }
     }
+    if level >= FeatureLevel::FOURTEENTH {
+        let bytes = encode_batch(level, &fourteenth::batch());
+        assert_eq!(decode_batch(&bytes).unwrap(), fourteenth::batch());
+        add("batch", bytes, &());
+        add("snapshot", fourteenth::snapshot(), &());
+    }
     lines
 }
 
@@ -406,7 +414,7 @@ fn policy_3() -> Policy {
         slow_call_rate_threshold: Some(0.5),
         slow_as_failure: Some(true),
         min_reporters: Some(2),
-        classes: Some(classes.into()),
+        classes: Some(crate::policy::ClassRules::from(classes).stored(FeatureLevel::THIRD, [])),
         half_open_failures: Some(5),
         half_open_timeout_ms: Some(60_000),
         half_open_timeout_to: Some(StateName::Closed),
@@ -1111,6 +1119,7 @@ fn circuits_4() -> [Circuit; 2] {
     };
     [(None, 300), (Some(mode.into()), 0)].map(|(mode, policy_revision)| Circuit {
         controls: Some(Box::new(Controls {
+            configured_classes: None,
             mode,
             policy_revision,
             configured: None,

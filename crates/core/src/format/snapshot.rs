@@ -39,7 +39,7 @@ use crate::tables::name_index::NameIndex;
 use crate::tables::policy_interner::PolicyInterner;
 use crate::tables::profile_table::Profiles;
 use crate::tables::session::Session;
-use crate::types::ids::CircuitId;
+use crate::types::ids::{CircuitId, ClusterId};
 use crate::types::stalls::Stalls;
 use crate::types::time::ClusterTime;
 use crate::webhook::Webhooks;
@@ -132,6 +132,8 @@ struct Head {
     stalls: Arc<Stalls>,
     #[serde(with = "crate::feature_level::since_13")]
     answers: u64,
+    #[serde(with = "crate::feature_level::since_14")]
+    lineage: Option<ClusterId>,
 }
 
 impl Frozen {
@@ -186,6 +188,7 @@ impl Frozen {
             kept: state.kept.len() as u64,
             stalls: state.stalls.clone(),
             answers: state.answers.iter().len() as u64,
+            lineage: state.lineage,
         };
         write_record(&mut out, level, &head)?;
         for profile in state.profiles.iter() {
@@ -243,6 +246,7 @@ impl Frozen {
             policy_revision: head.policy_revision,
             bulk: head.bulk,
             stalls: head.stalls,
+            lineage: head.lineage,
             ..ClusterState::default()
         };
         let mut profiles = Vec::new();

@@ -8,7 +8,7 @@ use crate::command::{Batch, Bootstrap, Command};
 use crate::event::{Cause, Event, EventKind, EventSubkind};
 use crate::feature_level::FeatureLevel;
 use crate::format::codec::{self, CodecError};
-use crate::types::ids::CircuitId;
+use crate::types::ids::{CircuitId, ClusterId};
 use crate::validation::validate;
 
 impl Machine {
@@ -161,14 +161,25 @@ impl Machine {
 
     fn bootstrap(&mut self, first: &Bootstrap) -> Reply {
         if self.state.bootstrap.is_none() {
-            self.state.bootstrap = Some(Arc::new(first.clone()));
             // Never lower it: existing data may need the current level.
             self.set_feature_level(first.feature_level.max(self.state.feature_level));
+            let level = self.state.feature_level;
+            self.state.bootstrap = Some(Arc::new(Bootstrap {
+                defaults: first.defaults.stored(level, []).into_owned(),
+                ..first.clone()
+            }));
+            self.state.lineage = level.has_lineage().then_some(first.cluster_id);
             if let Some(hash) = first.first_token {
                 self.create_first_token(hash);
             }
         }
         Reply::Done
+    }
+
+    /// The id with which the state began. A restore keeps it, so it tells two clusters apart, but
+    /// not a cluster from its successor. `None`: the state began below feature level 14.
+    pub fn lineage(&self) -> Option<ClusterId> {
+        self.state.lineage
     }
 
     /// Does nothing if the cluster has this level or a higher one: two commands can raise it at the

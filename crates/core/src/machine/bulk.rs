@@ -63,8 +63,13 @@ impl Machine {
             id: bulk.id,
             ..BulkStatus::default()
         };
+        // A command keeps its meaning if the level rises between its steps.
+        let mut command = bulk.clone();
+        if let BulkAction::Configure { set, .. } = &mut command.action {
+            **set = set.stored(self.state.feature_level, []).into_owned();
+        }
         Arc::make_mut(&mut self.state.bulk).push(PendingBulk {
-            command: Arc::new(bulk.clone()),
+            command: Arc::new(command),
             started_at: self.state.time,
             end: CircuitId(self.circuits.next_id()),
             position: None,
@@ -246,7 +251,9 @@ impl Machine {
                 self.overrides(id) != layers.merged().policy
             }
             BulkAction::Unregister { force } => {
-                let needs_force = circuit.state != State::Closed || circuit.mode() != Mode::Normal;
+                let needs_force = circuit.state != State::Closed
+                    || circuit.mode() != Mode::Normal
+                    || (self.state.feature_level.spares_incidents() && circuit.ongoing_incident().is_some());
                 if needs_force && !force {
                     return Effect::Refused;
                 }

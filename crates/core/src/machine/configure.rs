@@ -58,6 +58,8 @@ impl Machine {
         manual_only: bool,
     ) -> Result<Layers, Refusal> {
         let mut layers = self.layers_of_circuit(circuit);
+        let earlier = layers.clone();
+        let set = &*set.stored(self.state.feature_level, [&earlier.hand.policy]);
         let cleared = Settings::from(apply_to(
             &layers.code.policy,
             &Policy::default(),
@@ -72,7 +74,11 @@ impl Machine {
         };
         layers.hand.policy = apply_to(&layers.hand.policy, set, clear, clear_added);
         let before = circuit.overrides().cloned().unwrap_or_default();
-        self.check_overrides(self.state.profiles.of(circuit), &before, &to_check(&layers, set))?;
+        let profile = self.state.profiles.of(circuit);
+        self.check_overrides(profile, &before, &to_check(&layers, set))?;
+        if set.classes.is_some() {
+            check_classes(&self.inherited_with(profile), &earlier, &layers)?;
+        }
         Ok(layers)
     }
 
@@ -165,13 +171,10 @@ impl Machine {
         check_revision(configure.if_revision, self.state.policy_revision)?;
         let mut layers = self.layers_of(&Target::Cluster);
         let (earlier, before) = (layers.clone(), layers.merged());
+        let level = self.state.feature_level;
         let hand = &mut layers.hand;
-        hand.policy = apply_to(
-            &hand.policy,
-            &configure.set,
-            &configure.clear,
-            &configure.clear_added,
-        );
+        let set = configure.set.stored(level, [&hand.policy]);
+        hand.policy = apply_to(&hand.policy, &set, &configure.clear, &configure.clear_added);
         hand.global = hand.global.overlaid(&configure.global);
         for option in &configure.clear {
             hand.global.clear(*option);
@@ -181,11 +184,14 @@ impl Machine {
         }
         let checked = to_check(&layers, &configure.set);
         let inherited = self.state.inherited_policy(&checked);
-        let level = self.state.feature_level;
         if !level.adapts_expiry_range() {
             EffectivePolicy::resolve_values(level, &[&inherited]).validate()?;
         } else {
             checked.check_change(&before.policy, &inherited)?;
+        }
+        if set.classes.is_some() {
+            let defaults = self.state.inherited_policy(&Policy::default());
+            check_classes(&defaults, &earlier, &layers)?;
         }
         let after = layers.merged();
         let hidden = LayerChange::hidden(LayerKind::Hand, [&earlier, &layers], level);
@@ -251,10 +257,24 @@ impl Machine {
         if !self.state.feature_level.adapts_expiry_range() {
             return self.state.resolve_policy(profile, after).validate();
         }
-        let inherited = self.state.inherited_policy(&self.state.global_policy);
-        let inherited = inherited.overlaid(&self.state.profiles.options(profile));
-        after.check_change(before, &inherited.overlaid(after))
+        after.check_change(before, &self.inherited_with(profile).overlaid(after))
     }
+
+    /// The options that a circuit with this profile inherits.
+    fn inherited_with(&self, profile: Option<usize>) -> Policy {
+        let cluster = self.state.inherited_policy(&self.state.global_policy);
+        cluster.overlaid(&self.state.profiles.options(profile))
+    }
+}
+
+/// Checks the limits of the rules for classes after a change by hand, which adds to earlier ones.
+fn check_classes(inherited: &Policy, before: &Layers, after: &Layers) -> Result<(), Refusal> {
+    let all = |layers: &Layers| {
+        let lowest_first = [&layers.code, &layers.file, &layers.hand].into_iter();
+        lowest_first.fold(inherited.clone(), |all, layer| all.overlaid(&layer.policy))
+    };
+    all(after).check_room(&all(before))?;
+    after.hand.only(OptionSet::CLASSES).policy.validate()
 }
 
 /// The options to check after a change by hand. An end of the range of the expiry that is set now

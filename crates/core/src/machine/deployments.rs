@@ -40,6 +40,7 @@ impl Machine {
     /// Registers a circuit for a process that follows its deployment. The declared policy replaces
     /// the registered one if the process is the newest.
     pub(super) fn declare(&mut self, Declare { register, process }: &Declare) -> Answer {
+        let register = &*self.stored_registration(register);
         // `lists` is true from feature level 9 on, where a circuit stores its releases.
         let (now, lists) = (self.state.time, self.state.feature_level.remembers_releases());
         let Some(id) = self.circuits.id(&register.name) else {
@@ -167,7 +168,7 @@ impl Machine {
         true
     }
 
-    fn declarer(&self, name: &CircuitName) -> Option<&Declarer> {
+    pub(super) fn declarer(&self, name: &CircuitName) -> Option<&Declarer> {
         self.circuit(name)?.declarer()
     }
 
@@ -187,8 +188,8 @@ impl Machine {
     /// lost](crate::policy::deployment::Release::has_lost), and has not settled yet. Its
     /// declaration then does not replace the registered policy.
     pub fn must_settle(&self, name: &CircuitName, policy: &Policy, process: &Process) -> bool {
-        let declarer = self.declarer(name);
-        declarer.is_some_and(|declarer| declarer.must_settle(process, policy, self.state.time))
+        let (declarer, policy) = (self.declarer(name), self.stored_code(name, policy));
+        declarer.is_some_and(|declarer| declarer.must_settle(process, &policy, self.state.time))
     }
 
     /// Whether a declaration for a registered circuit is worth an entry in the Raft log at `now`.
@@ -204,6 +205,7 @@ impl Machine {
         let Some(declarer) = self.declarer(name) else {
             return true;
         };
+        let policy = &*self.stored_code(name, policy);
         let lacks = || self.state.feature_level.remembers_releases() && declarer.lacks(process, policy, now);
         if declarer.must_settle(process, policy, now) {
             return lacks();
@@ -228,6 +230,7 @@ impl Machine {
             return Vec::new();
         };
         let layers = self.layers_of(&Target::Circuit(name.clone()));
+        let declared = &*self.stored_code(name, declared);
         let differing = OptionSet::differing(&layers.code.policy, declared);
         if differing.is_empty() {
             return Vec::new();

@@ -215,7 +215,11 @@ impl Digest {
             declarer,
             outages,
             registration,
+            configured_classes,
         } = controls;
+        if let Some(classes) = configured_classes {
+            self.encoding(classes);
+        }
         if *registration != Default::default() {
             self.encoding(registration);
         }

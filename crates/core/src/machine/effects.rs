@@ -224,7 +224,7 @@ impl<'a> Outlook<'a> {
         Comparison {
             change: before.change_to(&after, self.after.feature_level),
             warnings: after.policy.warnings(),
-            own: OptionSet::of(own[1]),
+            own: OptionSet::decided_by(own[1]),
             inherits: inherited.any(|(target, _)| self.named.contains(&target)),
         }
     }
@@ -238,7 +238,7 @@ impl<'a> Outlook<'a> {
             for (target, policy) in self.inherited_targets(*profile) {
                 let options = found.entry(target).or_default();
                 *options = options.union(OptionSet::of(policy).without(decided));
-                decided = decided.union(OptionSet::of(policy));
+                decided = decided.union(OptionSet::decided_by(policy));
             }
         }
         let named = self

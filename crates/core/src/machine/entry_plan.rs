@@ -46,11 +46,19 @@ impl Machine {
             return Err(Refusal::invalid("owner", problem));
         }
         let before = self.layers_for_entry(&entry.target);
+        let mut file = entry.settings.clone();
+        if let Some(rules) = &mut file.policy.classes {
+            // A file that says itself that its rules replace others can also take that back.
+            let earlier = [Some(&before.file), adopt.then_some(&before.hand)].into_iter();
+            let earlier = earlier.filter_map(|layer| layer?.policy.classes.as_ref());
+            let earlier = earlier.filter(|_| rules.is_empty() || !rules.replaces());
+            *rules = rules.stored(self.state.feature_level, earlier);
+        }
         let hand = match adopt {
-            true => before.hand.only(before.hand.differing(&entry.settings)),
+            true => not_adopted(&before.hand, &file),
             false => before.hand.clone(),
         };
-        let is_same = previous_owner.is_none() && before.file == entry.settings && before.hand == hand;
+        let is_same = previous_owner.is_none() && before.file == file && before.hand == hand;
         Ok(EntryChange {
             target: entry.target.clone(),
             action: match stored {
@@ -62,7 +70,7 @@ impl Machine {
             previous_owner: previous_owner.cloned(),
             exists: self.has_target(&entry.target),
             before,
-            file: entry.settings.clone(),
+            file,
             hand,
         })
     }
@@ -231,6 +239,19 @@ impl Machine {
             });
         }
     }
+}
+
+/// The values by hand that stay when a file adopts those that it has too.
+fn not_adopted(hand: &Settings, file: &Settings) -> Settings {
+    let mut left = hand.only(hand.differing(file));
+    if let (Some(rules), Some(file)) = (&left.policy.classes, &file.policy.classes) {
+        if rules.means_the_same(file) {
+            left.policy.classes = None;
+        } else if !rules.replaces() {
+            left.policy.classes = rules.beyond(file, None);
+        }
+    }
+    left
 }
 
 /// Whether a token with these scopes includes the target.

@@ -6,6 +6,7 @@ use std::ops::Bound;
 
 use super::Machine;
 use super::entry_plan::is_within;
+use crate::policy::OptionSet;
 use crate::policy::entries::{ExportQuery, Exported};
 use crate::policy::layers::Target;
 use crate::selector::Selector;
@@ -88,7 +89,10 @@ impl Machine {
         let mut settings = match (&query.owner, query.with_code.unwrap_or(!follows)) {
             (Some(_), _) => layers.file.clone(),
             (None, true) => set.overlaid(&layers.file),
-            (None, false) => set.only(layers.hand.fields()).overlaid(&layers.file),
+            (None, false) => {
+                let by_hand = set.only(layers.hand.fields());
+                (by_hand.with(OptionSet::CLASSES, &layers.hand)).overlaid(&layers.file)
+            }
         };
         let (policy, file) = (&mut settings.policy, &layers.file.policy);
         if policy.max_expiry_ms.is_some() && policy.initial_expiry_ms > policy.max_expiry_ms {

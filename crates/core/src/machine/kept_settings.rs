@@ -20,7 +20,7 @@ use crate::circuit::controls::Registration;
 use crate::command::reply::Refusal;
 use crate::command::{Caller, IfExists, Register, Registrant};
 use crate::event::{Cause, Event, EventSubkind};
-use crate::policy::Policy;
+use crate::policy::{ClassRules, Policy};
 use crate::tables::kept_table::KeptSettings;
 use crate::types::ids::{CircuitId, CircuitName};
 use crate::types::metadata::Metadata;
@@ -46,7 +46,12 @@ impl FirstSettings {
                 Arc::unwrap_or_clone(kept.hand)
             },
             code: match (keeps_code, is_operator) {
-                (true, true) => kept.registered.overlaid(&register.policy),
+                (true, true) => Policy {
+                    classes: ClassRules::of_layers(
+                        (register.policy.classes.iter()).chain(&kept.registered.classes),
+                    ),
+                    ..kept.registered.overlaid(&register.policy)
+                },
                 (true, false) => Arc::unwrap_or_clone(kept.registered),
                 (false, _) => register.policy.clone(),
             },

@@ -9,7 +9,7 @@ use crate::circuit::controls::Registration;
 use crate::command::Caller;
 use crate::event::{Cause, Event, EventDetails, EventKind};
 use crate::policy::layers::{Field, Hiding, Layer, LayerChange, LayerKind, Layers, Settings, Target};
-use crate::policy::{OptionSet, Policy, PolicyChange};
+use crate::policy::{ClassRules, OptionSet, Policy, PolicyChange};
 use crate::types::ids::{CircuitId, CircuitName};
 
 impl Machine {
@@ -176,13 +176,17 @@ impl Machine {
             }
         }
         let hiding = |((target, field), (circuits, example)): ((&Target, Field), (u64, &CircuitName))| {
-            let mut layers = self.all_layers(example).into_iter();
+            let mut layers = self.all_layers(example);
+            layers.retain(|layer| layer.settings.value(field).is_some());
+            // Several layers can have rules of classes, and the first need not be the one that hides.
+            let wanted = Settings::from(wanted.get(target)?.clone());
+            let by = (layers.iter()).find(|layer| wanted.is_hidden_by(field, &layer.settings));
             Some(Hiding {
                 target: target.clone(),
                 field,
                 circuits,
                 example: example.clone(),
-                by: layers.find(|layer| layer.settings.value(field).is_some())?,
+                by: by.or(layers.first())?.clone(),
             })
         };
         found.into_iter().filter_map(hiding).collect()
@@ -191,7 +195,14 @@ impl Machine {
 
 /// The options of `policy` for which the first of `earlier` that sets them has another value.
 fn hidden_options(policy: &Policy, earlier: &[&Policy]) -> OptionSet {
-    let (mut undecided, mut hidden) = (OptionSet::of(policy), OptionSet::default());
+    let mut undecided = OptionSet::of(policy).without(OptionSet::CLASSES);
+    let higher = earlier.iter().filter_map(|layer| layer.classes.as_ref());
+    let mut hidden = match &policy.classes {
+        Some(rules) if ClassRules::of_layers(higher).is_some_and(|it| rules.is_hidden_by(&it)) => {
+            OptionSet::CLASSES
+        }
+        _ => OptionSet::default(),
+    };
     for layer in earlier {
         let decided = undecided.intersection(OptionSet::of(layer));
         hidden = hidden.union(decided.intersection(OptionSet::differing(layer, policy)));

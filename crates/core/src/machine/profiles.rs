@@ -10,10 +10,11 @@ use super::Machine;
 use crate::command::reply::{Answer, Refusal, Reply};
 use crate::command::{Caller, PutProfile, RemoveProfile};
 use crate::event::{Cause, Event, EventDetails, EventKind, EventSubkind};
+use crate::feature_level::FeatureLevel;
 use crate::limits::{MAX_ALL_BINDINGS, MAX_BASES, MAX_PROFILES};
 use crate::policy::layers::{LayerChange, LayerKind, Layers, Settings, Target};
 use crate::policy::profile::{Profile, ProfileStatus};
-use crate::policy::{EffectivePolicy, Policy, PolicyChange};
+use crate::policy::{ClassRules, EffectivePolicy, OptionSet, Policy, PolicyChange};
 use crate::tables::profile_table::Profiles;
 use crate::types::ids::{CircuitId, Name};
 
@@ -30,8 +31,11 @@ impl Machine {
         check_revision(*if_revision, revision)?;
         let target = Target::Profile(name.clone());
         let before = self.layers_of(&target);
-        let layers = put_by_hand(before.clone(), profile.clone().into());
-        let hidden = LayerChange::hidden(LayerKind::Hand, [&before, &layers], self.state.feature_level);
+        let level = self.state.feature_level;
+        let mut put = Settings::from(profile.clone());
+        put.policy = (profile.policy.stored(level, [&before.merged().policy])).into_owned();
+        let layers = put_by_hand(before.clone(), put, level);
+        let hidden = LayerChange::hidden(LayerKind::Hand, [&before, &layers], level);
         let profile = &Profile::from(layers.merged());
         if current.is_some_and(|current| current.profile == *profile) {
             self.remember_hand(&target, layers.hand);
@@ -133,7 +137,9 @@ impl Machine {
         };
         let after = options(changed);
         let cluster = self.state.inherited_policy(&self.state.global_policy);
-        after.check_change(&options(&self.state.profiles), &cluster.overlaid(&after))
+        let (before, all) = (options(&self.state.profiles), cluster.overlaid(&after));
+        after.check_change(&before, &all)?;
+        all.check_room(&cluster.overlaid(&before))
     }
 
     /// All profiles, ordered by name.
@@ -161,14 +167,23 @@ impl Machine {
 
 /// The layers of a profile after `PutProfile`. Callers read the profile, and send it back with
 /// their changes. So a value counts as set by hand if it was before, or if it is new and not the
-/// file's.
-fn put_by_hand(layers: Layers, put: Settings) -> Layers {
+/// file's. That holds for each class of failures.
+fn put_by_hand(layers: Layers, put: Settings, level: FeatureLevel) -> Layers {
     let changed = put.differing(&layers.merged());
     let stays = layers.hand.fields().without(changed);
-    Layers {
-        hand: put.only(changed.intersection(put.differing(&layers.file)).union(stays)),
-        ..layers
+    let mut hand = put.only(changed.intersection(put.differing(&layers.file)).union(stays));
+    if let (Some(put), Some(file)) = (&hand.policy.classes, &layers.file.policy.classes)
+        && level.merges_class_rules()
+    {
+        let earlier = layers.hand.policy.classes.as_ref();
+        let file_replaces = file.replaces() && !earlier.is_some_and(ClassRules::replaces);
+        if changed.intersection(OptionSet::CLASSES).is_empty() {
+            hand.policy.classes = earlier.cloned();
+        } else if !put.replaces() || (file_replaces && !put.is_empty()) {
+            hand.policy.classes = put.beyond(file, earlier);
+        }
     }
+    Layers { hand, ..layers }
 }
 
 /// Checks the revision that a change expects.

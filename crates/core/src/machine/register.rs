@@ -1,5 +1,6 @@
 //! Registers circuits, and updates those that are registered again.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::Machine;
@@ -19,11 +20,35 @@ use crate::types::time::OptionalTime;
 
 impl Machine {
     pub(super) fn register(&mut self, register: &Register) -> Answer {
+        let register = &*self.stored_registration(register);
         if let Some(id) = self.circuits.id(&register.name) {
             return self.register_again(id, register);
         }
         let id = self.create_circuit(register, None)?;
         self.registered(id, true)
+    }
+
+    /// A registration with its policy as the layer of the code stores it.
+    pub(super) fn stored_registration<'a>(&self, register: &'a Register) -> Cow<'a, Register> {
+        match self.stored_code(&register.name, &register.policy) {
+            Cow::Borrowed(_) => Cow::Borrowed(register),
+            Cow::Owned(policy) => Cow::Owned(Register {
+                policy,
+                ..register.clone()
+            }),
+        }
+    }
+
+    /// A policy as the layer of the code stores it: see [`Policy::stored`]. The process of an
+    /// earlier release can state its policy again, too.
+    pub(super) fn stored_code<'a>(&self, name: &CircuitName, policy: &'a Policy) -> Cow<'a, Policy> {
+        if policy.classes.is_none() {
+            return Cow::Borrowed(policy);
+        }
+        let code = self.layers_of(&Target::Circuit(name.clone())).code.policy;
+        let releases = self.declarer(name).into_iter().flat_map(|it| &it.releases);
+        let earlier = releases.map(|release| &*release.policy).chain([&code]);
+        policy.stored(self.state.feature_level, earlier)
     }
 
     /// The reply to a registration that keeps nothing of an operator.

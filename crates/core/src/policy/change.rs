@@ -52,8 +52,9 @@ impl PolicyChange {
 
     /// See [`Event::cost_bytes`](crate::event::Event::cost_bytes).
     pub(crate) fn cost_bytes(&self) -> usize {
-        let classes = self.before.classes.iter().chain(&self.after.classes).flatten();
-        768 + classes.map(|(class, _)| class.len() + 32).sum::<usize>()
+        let rules = self.before.classes.iter().chain(&self.after.classes);
+        let classes = rules.flat_map(|rules| rules.keys().chain(rules.removed()));
+        768 + classes.map(|class| class.len() + 32).sum::<usize>()
     }
 }
 
@@ -62,6 +63,17 @@ impl PolicyChange {
 pub(crate) struct OptionSet(pub(crate) u64);
 
 impl OptionSet {
+    /// The only option whose values from several layers merge.
+    pub(crate) const CLASSES: Self = Self(1 << AddedOption::Classes.row());
+
+    /// The options for which a policy leaves nothing to lower layers.
+    pub(crate) fn decided_by(policy: &Policy) -> Self {
+        match &policy.classes {
+            Some(rules) if !rules.replaces() => Self::of(policy).without(Self::CLASSES),
+            _ => Self::of(policy),
+        }
+    }
+
     /// The options that a policy sets.
     pub(crate) fn of(policy: &Policy) -> Self {
         Self::differing(policy, &Policy::default())

@@ -61,7 +61,8 @@ pub struct EffectivePolicy {
     #[serde(with = "stored::min_reporters")]
     pub min_reporters: u32,
     /// See [`Policy::classes`].
-    #[serde(with = "stored::classes")]
+    #[serde(serialize_with = "stored::classes::serialize")]
+    #[serde(deserialize_with = "super::class_rules::deserialize_effective")]
     pub classes: ClassRules,
     /// See [`Policy::half_open_failures`].
     #[serde(with = "stored::half_open_failures")]
@@ -122,6 +123,10 @@ impl EffectivePolicy {
             .is_some_and(|origin| origin != super::Origin::BuiltIn);
         Policy {
             window_per_client: Some(self.window_per_client).filter(|is_on| *is_on || is_set),
+            classes: Some(match self.classes.is_empty() {
+                true => ClassRules::new(),
+                false => self.classes.clone().replacing(),
+            }),
             ..self.all_values()
         }
     }
@@ -157,9 +162,11 @@ impl EffectivePolicy {
             }
             set => set,
         };
+        let classes = ClassRules::of_layers(layers.iter().filter_map(|layer| layer.classes.as_ref()));
         Self {
             initial_expiry_ms,
             max_expiry_ms,
+            classes: classes.unwrap_or_default().into_effective(),
             ..Self::or_built_in(policy)
         }
     }

@@ -99,8 +99,14 @@ impl EntryChange {
     /// the entry only takes over the value that another layer has.
     pub fn fields(&self) -> Vec<(Field, bool)> {
         let current = self.before.merged();
-        let differs =
-            |field| self.before.file.value(field).is_some() || current.value(field) != self.file.value(field);
+        let differs = |field| {
+            let earlier = &self.before.file;
+            match [&self.file, earlier, &current].map(|settings| settings.class_rules(field)) {
+                [Some(rules), Some(earlier), _] => !rules.means_the_same(earlier),
+                [Some(rules), None, Some(current)] => !rules.over(current).means_the_same(current),
+                _ => earlier.value(field).is_some() || current.value(field) != self.file.value(field),
+            }
+        };
         let changed = Field::of(self.before.file.differing(&self.file));
         changed.map(|field| (field, differs(field))).collect()
     }
@@ -115,8 +121,7 @@ impl EntryChange {
 
     /// The fields of the entry for which another value is set by hand.
     pub fn hidden(&self) -> impl Iterator<Item = Field> {
-        let both = self.file.fields().intersection(self.hand.fields());
-        Field::of(both.intersection(self.file.differing(&self.hand)))
+        Field::all().filter(|field| self.file.is_hidden_by(*field, &self.hand))
     }
 }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::settings::{Field, FieldValue, Settings};
 use crate::feature_level::FeatureLevel;
-use crate::policy::{OptionSet, PolicyChange};
+use crate::policy::{ClassRules, OptionSet, PolicyChange};
 use crate::types::ids::{CircuitName, Name};
 use crate::types::named_enum::named_enum;
 
@@ -66,9 +66,12 @@ pub struct Layers {
 }
 
 impl Layers {
-    /// Each value from the first layer that sets it.
+    /// Each value from the first layer that sets it. That holds for each class of failures.
     pub(crate) fn overlaid(&self) -> Settings {
-        self.code.overlaid(&self.file).overlaid(&self.hand)
+        let mut all = self.code.overlaid(&self.file).overlaid(&self.hand);
+        let layers = [&self.hand, &self.file, &self.code].map(|layer| &layer.policy.classes);
+        all.policy.classes = ClassRules::of_layers(layers.into_iter().flatten());
+        all
     }
 
     /// The values that apply. If two layers set ends of the range of the expiry that do not fit,

@@ -209,12 +209,6 @@ macro_rules! options {
                 }
             )?)*
 
-            /// This policy, with the options that `over` sets.
-            #[must_use]
-            pub fn overlaid(&self, over: &Self) -> Self {
-                Self { $($field: over.$field.as_ref().or(self.$field.as_ref()).cloned(),)* }
-            }
-
             /// This policy, with these options as `other` has them: set or not.
             pub(crate) fn with(&self, options: OptionSet, other: &Self) -> Self {
                 let source = |row| if options.contains(row) { other } else { self };

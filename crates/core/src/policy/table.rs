@@ -76,7 +76,8 @@ options! {
         MinReporters, min_reporters(u32), Kind::Count { max: MAX_REPORTERS }, THIRD,
             min_reporters: u32 = built_in::MIN_REPORTERS;
         /// Number of failures in a row of an error class that opens the circuit, or off, or
-        /// ignored; may be repeated, and replaces all rules of classes (none: no rules)
+        /// ignored, or none to remove its rule; may be repeated, and other classes keep their
+        /// rules (--class none removes all)
         Classes, classes, Kind::Classes, THIRD,
             classes: ClassRules = ClassRules::new();
         /// Number of failed probes that opens a half-open circuit again

@@ -17,7 +17,7 @@ use crate::tables::entry_table::EntryTable;
 use crate::tables::kept_table::KeptTable;
 use crate::tables::profile_table::Profiles;
 use crate::tables::session_table::SessionTable;
-use crate::types::ids::CircuitId;
+use crate::types::ids::{CircuitId, ClusterId};
 use crate::types::stalls::Stalls;
 use crate::types::time::ClusterTime;
 use crate::webhook::Webhooks;
@@ -27,6 +27,8 @@ use crate::webhook::Webhooks;
 pub(crate) struct ClusterState {
     /// `None` before the first command of the cluster.
     pub(crate) bootstrap: Option<Arc<Bootstrap>>,
+    /// See [`Machine::lineage`](crate::Machine::lineage).
+    pub(crate) lineage: Option<ClusterId>,
     /// The runtime global policy: set by `Configure` without a name.
     pub(crate) global_policy: Arc<Policy>,
     pub(crate) global_options: GlobalOptions,

@@ -84,13 +84,14 @@ impl KeptSettings {
     }
 
     fn cost_bytes(&self, name: &CircuitName) -> usize {
-        let classes = self.hand.classes.iter().chain(&self.registered.classes).flatten();
+        let rules = self.hand.classes.iter().chain(&self.registered.classes);
+        let classes = rules.flat_map(|rules| rules.keys().chain(rules.removed()));
         SETTINGS_BYTES
             + name.scope.as_deref().map_or(0, str::len)
             + name.identifier.len()
             + self.metadata.bytes()
             + self.program_metadata.bytes()
-            + classes.map(|(class, _)| class.len() + CLASS_BYTES).sum::<usize>()
+            + classes.map(|class| class.len() + CLASS_BYTES).sum::<usize>()
     }
 }
 

@@ -92,6 +92,17 @@ fn check_classes(classes: &ClassRules) -> Result<(), Refusal> {
         let problem = format!("has {} classes, at most {MAX_CLASSES} are allowed", classes.len());
         return Err(Refusal::invalid(FIELD, problem));
     }
+    let removed = classes.removed().count();
+    if removed > MAX_CLASSES {
+        let problem = format!(
+            "removes the rules of {removed} classes, at most {MAX_CLASSES} are allowed: clear the option, and set \
+             it again"
+        );
+        return Err(Refusal::invalid(FIELD, problem));
+    }
+    for class in classes.removed() {
+        check_class(FIELD, class)?;
+    }
     for (class, rule) in classes {
         check_class(FIELD, class)?;
         if *rule == ClassRule::MaxAttempts(0) {

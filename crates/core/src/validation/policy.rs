@@ -2,7 +2,7 @@
 
 use super::option::check_duration;
 use crate::command::reply::Refusal;
-use crate::limits::{MAX_EXPIRY_MS, MAX_INACTIVE_THRESHOLD_MS, MIN_CLEANUP_INTERVAL_MS};
+use crate::limits::{MAX_CLASSES, MAX_EXPIRY_MS, MAX_INACTIVE_THRESHOLD_MS, MIN_CLEANUP_INTERVAL_MS};
 use crate::policy::spec::OPTIONS;
 use crate::policy::{EffectivePolicy, Expiry, GlobalOptions, Policy, PolicyOption};
 
@@ -36,6 +36,23 @@ impl Policy {
             return Ok(());
         }
         check_expiry_range(all.initial_expiry_ms, all.max_expiry_ms)
+    }
+
+    /// Checks that a change by hand pushes no rule of a class out. `self` and `before` have the
+    /// rules of all layers.
+    ///
+    /// # Errors
+    /// [`Refusal::InvalidArgument`] that names `policy.classes`.
+    pub(crate) fn check_room(&self, before: &Self) -> Result<(), Refusal> {
+        let [count, earlier] = [self, before].map(|all| all.classes.as_ref().map_or(0, |rules| rules.len()));
+        if count <= MAX_CLASSES.max(earlier) {
+            return Ok(());
+        }
+        let problem = format!(
+            "would have {count} classes together with the rules that stay, at most {MAX_CLASSES} are allowed: \
+             remove a rule with `--class CLASS=none`"
+        );
+        Err(Refusal::invalid("policy.classes", problem))
     }
 }
 

@@ -69,6 +69,14 @@ fn sample_machine_with(level: FeatureLevel, random: u64, change: impl Fn(Command
     if level >= FeatureLevel::NINTH {
         commands.extend(overdue_probes());
     }
+    if level >= FeatureLevel::FOURTEENTH {
+        let ignoring = |class| Policy::new().class(class, ClassRule::Ignored);
+        commands.extend([
+            register("merged", ignoring("404")),
+            configure(Some("merged"), ignoring("KeyError")),
+            session_report(14, 1, vec![item("merged", "F")]),
+        ]);
+    }
     let mut machine = Machine::new();
     if level > FeatureLevel::FIRST {
         apply(&mut machine, START, vec![Command::RaiseFeatureLevel { level }]);
@@ -390,7 +398,26 @@ fn the_hashes_of_a_feature_level_never_change() {
             14_664_900_254_482_820_959,
             6_166_338_757_514_803_779,
         ),
+        (
+            FeatureLevel::TWELFTH,
+            13,
+            5_474_048_724_894_822_338,
+            6_125_456_702_609_126_614,
+        ),
+        (
+            FeatureLevel::THIRTEENTH,
+            14,
+            15_814_637_734_271_127_171,
+            11_015_232_826_782_038_016,
+        ),
+        (
+            FeatureLevel::FOURTEENTH,
+            15,
+            9_311_898_679_632_699_321,
+            12_580_064_805_937_012_277,
+        ),
     ];
+    assert_eq!(pinned.len() as u32, FeatureLevel::NEWEST.number());
     let found = pinned.map(|(level, ..)| {
         let machine = sample_machine(level);
         let content = machine.freeze().content_hash();

@@ -5,6 +5,7 @@
 //! [reference model](reference_model) counts every outcome, examines all circuits each time, and
 //! stores everything in vectors.
 
+mod class_rules;
 mod compare;
 mod layers;
 mod operation;

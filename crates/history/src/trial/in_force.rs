@@ -1,6 +1,6 @@
 //! The policy that a circuit has now, as the options that are set somewhere.
 
-use brama_core::policy::{AddedOption, Origin, Policy, PolicyOption};
+use brama_core::policy::{AddedOption, ClassRules, Origin, Policy, PolicyOption};
 use brama_core::status::mode::Mode;
 use brama_core::status::state::StateName;
 use brama_core::{CircuitName, FeatureLevel, Machine};
@@ -92,6 +92,8 @@ pub fn policy_in_force(machine: &Machine, name: &CircuitName) -> Policy {
         return defaults.overlaid(&global).overlaid(&own);
     }
     let mut policy = effective.all_values();
+    // These are all rules, so a trial can remove one at each feature level.
+    policy.classes = policy.classes.map(ClassRules::replacing);
     let is_built_in = |name: &str| {
         effective
             .origin(name)

@@ -101,6 +101,8 @@ pub fn restore_copy(
 /// See [`restore`].
 pub fn begin_empty(config: &Config) -> Result<NewCluster, BackupError> {
     let first = Bootstrap {
+        // It stays as the lineage when the cluster gets its own id.
+        cluster_id: ClusterId(rand::random()),
         feature_level: FeatureLevel::NEWEST,
         ..first_command(config)
     };

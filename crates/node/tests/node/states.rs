@@ -628,7 +628,10 @@ async fn policy_changes_keep_the_state_of_a_circuit() {
         ),
         (
             v1::Policy {
-                classes: Some(v1::ClassRules { rules: timeouts() }),
+                classes: Some(v1::ClassRules {
+                    rules: timeouts(),
+                    ..Default::default()
+                }),
                 ..default()
             },
             "classes",

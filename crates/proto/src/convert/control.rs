@@ -58,10 +58,14 @@ pub fn set_mode(message: v1::SetModeRequest) -> Result<Command, Refusal> {
 /// # Errors
 /// [`Refusal::InvalidArgument`].
 pub fn bulk(message: v1::BulkRequest, new_id: u128) -> Result<Bulk, Refusal> {
+    let missing = || {
+        let problem = "is missing: name the circuits to change, or send an empty selector, {}, for all";
+        Refusal::invalid("selector", problem)
+    };
     Ok(Bulk {
         manual_only: matches!(&message.action, Some(Action::Configure(configure)) if configure.manual_only),
         id: id_of_bytes(&message.command_id, "command_id")?.unwrap_or(new_id),
-        selector: selector(message.selector.unwrap_or_default()).map_err(within("selector"))?,
+        selector: selector(message.selector.ok_or_else(missing)?).map_err(within("selector"))?,
         action: match (message.unregister, message.action) {
             (None, action) => bulk_action(action)?,
             (Some(v1::BulkUnregister { force }), None) => BulkAction::Unregister { force },

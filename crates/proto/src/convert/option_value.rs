@@ -55,7 +55,7 @@ conversions! {
         Expiry, v1::Expiry, |message| checked_expiry(message, "policy.expiry"), |expiry| (*expiry).into();
         ExpiryStrategy, i32, expiry_strategy, |strategy| v1::ExpiryStrategy::from(*strategy).into();
         Window, v1::Window, window, |window| (*window).into();
-        ClassRules, v1::ClassRules, class_rules, |rules| v1::ClassRules { rules: class_rules_message(rules) };
+        ClassRules, v1::ClassRules, class_rules, layer_rules_message;
         StateName, i32, timeout_state, |state| v1::State::from(*state).into();
     }
 }
@@ -135,7 +135,27 @@ fn class_rules(message: v1::ClassRules) -> Result<ClassRules, Refusal> {
         })?;
         Ok((Name::new(class), rule))
     });
-    rules.collect()
+    let rules: ClassRules = rules.collect::<Result<_, Refusal>>()?;
+    if let Some(class) = message
+        .remove
+        .iter()
+        .find(|class| rules.contains_key(class.as_str()))
+    {
+        let problem = format!("has {class:?} in `rules` and in `remove`");
+        return Err(Refusal::invalid("policy.classes", problem));
+    }
+    Ok(match message.replace {
+        true => rules.replacing(),
+        false => (message.remove.iter()).fold(rules, |rules, class| rules.without(class)),
+    })
+}
+
+fn layer_rules_message(rules: &ClassRules) -> v1::ClassRules {
+    v1::ClassRules {
+        rules: class_rules_message(rules),
+        remove: rules.removed().map(Name::to_string).collect(),
+        replace: rules.replaces() && !rules.is_empty(),
+    }
 }
 
 fn class_rule(message: v1::ClassRule) -> Option<ClassRule> {

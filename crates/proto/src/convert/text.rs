@@ -7,7 +7,7 @@ use brama_core::{CircuitName, Name};
 /// The text for options that are turned off.
 pub const OFF: &str = "off";
 
-/// The text for a policy without rules of error classes.
+/// The text for a policy without rules of error classes, and for a class without a rule.
 pub const NO_CLASSES: &str = "none";
 
 /// The value of an option as people write it. `duration` formats milliseconds.
@@ -25,10 +25,13 @@ pub fn option_text(kind: Kind, value: Value<'_>, duration: impl Fn(u64) -> Strin
         Value::Strategy(ExpiryStrategy::Fixed) => "fixed".to_owned(),
         Value::Strategy(ExpiryStrategy::Progressive) => "progressive".to_owned(),
         Value::Window(Window::Calls(calls)) => format!("{calls} calls"),
-        Value::Classes(rules) if rules.is_empty() => NO_CLASSES.to_owned(),
         Value::Classes(rules) => {
-            let rules = rules.iter().map(|(class, rule)| class_rule_text(class, *rule));
-            rules.collect::<Vec<_>>().join(",")
+            // What a level has decided is no part of what its author has written.
+            let says_none = rules.replaces() && (rules.is_empty() || !rules.replaces_by_level());
+            let none = says_none.then(|| NO_CLASSES.to_owned());
+            let set = rules.iter().map(|(class, rule)| class_rule_text(class, *rule));
+            let removed = rules.removed().map(|class| format!("{class}={NO_CLASSES}"));
+            Vec::from_iter(none.into_iter().chain(set).chain(removed)).join(",")
         }
         Value::State(state) => state.name().to_owned(),
     }

@@ -45,7 +45,6 @@ pub struct HelloResponse {
     /// The node has a restored state, and has not created its cluster yet.
     #[prost(bool, tag = "8")]
     pub is_restored: bool,
-    /// The following fields are not sent up to version 0.7.
     #[prost(bool, optional, tag = "9")]
     pub has_majority: ::core::option::Option<bool>,
     /// Other peer addresses: those of cluster.join, and of callers that look for their cluster.
@@ -63,10 +62,9 @@ pub struct ListedMember {
     pub node_id: u64,
     #[prost(string, tag = "2")]
     pub peer_address: ::prost::alloc::string::String,
-    /// Empty for members in the configuration, and before version 0.7.
+    /// Empty for members in the configuration.
     #[prost(bytes = "bytes", tag = "3")]
     pub incarnation: ::prost::bytes::Bytes,
-    /// Always false up to version 0.7.
     #[prost(bool, tag = "4")]
     pub is_learner: bool,
 }
@@ -1526,7 +1524,7 @@ pub struct CircuitHistoryRequest {
     pub first_minute: u32,
     #[prost(uint32, tag = "3")]
     pub last_minute: u32,
-    /// Asks for the audit instead of a circuit. `key` is empty then, which version 0.6 refuses.
+    /// Asks for the audit instead of a circuit. `key` is empty then.
     #[prost(message, optional, tag = "4")]
     pub audit: ::core::option::Option<AuditQuery>,
 }

@@ -78,8 +78,7 @@ pub struct Selector {
     #[prost(enumeration = "Mode", repeated, tag = "5")]
     pub modes: ::prost::alloc::vec::Vec<i32>,
     /// The replicated condition is one of these, so healthy includes failing, which is refused.
-    /// Empty: any. This field and the next two are only for lists and bulk commands. Use them only
-    /// from feature level 11 on, because older nodes ignore them.
+    /// Empty: any. This field and the next two are only for lists and bulk commands.
     #[prost(enumeration = "Condition", repeated, tag = "6")]
     pub conditions: ::prost::alloc::vec::Vec<i32>,
     /// Nobody has used the circuit for at least this many milliseconds. 0: any.
@@ -146,6 +145,9 @@ pub mod class_rule {
         Ignored(bool),
     }
 }
+/// The rules that one layer sets. They change only the classes that they name: the other rules of
+/// lower layers stay, and in Configure also those that were set by hand before. A message that names
+/// no class means no rules. Below feature level 14, each message replaces all rules.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ClassRules {
     /// By the name of the class, e.g. "timeout" or "503". At most 16 names of 1 to 64 bytes without
@@ -155,6 +157,12 @@ pub struct ClassRules {
         ::prost::alloc::string::String,
         ClassRule,
     >,
+    /// The classes that have no rule, whatever lower layers say. At most 16. Needs feature level 14.
+    #[prost(string, repeated, tag = "2")]
+    pub remove: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Whether `rules` are the only rules. True for rules that were stored below feature level 14.
+    #[prost(bool, tag = "3")]
+    pub replace: bool,
 }
 /// The options that are set on a circuit or for the cluster. Absent options are inherited: first
 /// from the runtime global policy (Configure without a name), then from the bootstrap defaults, then
@@ -228,7 +236,7 @@ pub struct Policy {
     /// sessions. 1 to 16. Reports without a session count as one. Built-in: 1.
     #[prost(uint32, optional, tag = "23")]
     pub min_reporters: ::core::option::Option<u32>,
-    /// The rules of error classes. They are inherited as a whole: an empty message means no rules.
+    /// The rules of error classes. They are inherited class by class.
     #[prost(message, optional, tag = "24")]
     pub classes: ::core::option::Option<ClassRules>,
     /// The number of failed probes that open a half-open circuit again. 1 to 1,000,000. Built-in: 1.
@@ -605,7 +613,7 @@ pub struct Circuit {
     /// The limit of running calls that belongs to `shedding`. From feature level 9 on.
     #[prost(message, optional, tag = "30")]
     pub limit: ::core::option::Option<RunningLimit>,
-    /// How the circuit is doing, with any policy. Unspecified: the node is older than 0.10.0.
+    /// How the circuit is doing, with any policy.
     #[prost(enumeration = "Condition", tag = "31")]
     pub condition: i32,
     /// During a shedding or a ramp: the measured share of the calls that clients have admitted, from 0
@@ -620,7 +628,7 @@ pub struct Circuit {
     #[prost(string, optional, tag = "34")]
     pub last_code: ::core::option::Option<::prost::alloc::string::String>,
     /// `condition`, but healthy in place of failing, which only one node knows. From feature level 11
-    /// on, each later change has an event with a `condition`. Unspecified: the node is before 0.11.0.
+    /// on, each later change has an event with a `condition`.
     #[prost(enumeration = "Condition", tag = "35")]
     pub replicated_condition: i32,
     /// The node follows the recent calls of too many other circuits, so it can miss `failing`.
@@ -1284,7 +1292,7 @@ pub struct ListRequest {
     /// Only circuits that match.
     #[prost(message, optional, tag = "7")]
     pub selector: ::core::option::Option<Selector>,
-    /// Only circuits in one of these conditions. Empty: in any. Nodes before 0.10.0 ignore it.
+    /// Only circuits in one of these conditions. Empty: in any.
     #[prost(enumeration = "Condition", repeated, tag = "8")]
     pub conditions: ::prost::alloc::vec::Vec<i32>,
 }
@@ -5584,7 +5592,7 @@ pub struct SetModeResponse {
 /// A bulk command. Exactly one of the actions must be set.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BulkRequest {
-    /// The circuits to change. Absent or empty: all circuits. Circuits that are registered after the
+    /// The circuits to change. Required. Empty: all circuits. Circuits that are registered after the
     /// command are left out.
     #[prost(message, optional, tag = "1")]
     pub selector: ::core::option::Option<Selector>,
@@ -5660,7 +5668,8 @@ pub struct BulkConfigure {
 /// Removes the circuits, like Unregister. Needs feature level 8.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BulkUnregister {
-    /// Also remove circuits that are not closed or have a mode. Otherwise they count as `refused`.
+    /// Also remove circuits that are not closed, or have an incident or a mode. Otherwise they count
+    /// as `refused`.
     #[prost(bool, tag = "1")]
     pub force: bool,
 }
@@ -6741,7 +6750,6 @@ pub struct ApplyPoliciesResponse {
     /// The entries of the request that the cluster has already.
     #[prost(uint64, tag = "5")]
     pub unchanged: u64,
-    /// Absent before 0.9.0.
     #[prost(message, optional, tag = "6")]
     pub effects: ::core::option::Option<PolicyEffects>,
 }
@@ -6939,7 +6947,7 @@ pub struct ExportPoliciesRequest {
     #[prost(message, optional, tag = "5")]
     pub consistency: ::core::option::Option<Consistency>,
     /// Whether to include the circuits that the cleanup has removed, and whose settings are kept. A
-    /// response in TOML always includes them. Nodes before 0.13.0 ignore this field.
+    /// response in TOML always includes them.
     #[prost(bool, tag = "6")]
     pub with_kept: bool,
 }
@@ -9212,8 +9220,8 @@ pub struct TrafficSeries {
     #[prost(uint32, repeated, tag = "4")]
     pub ignored: ::prost::alloc::vec::Vec<u32>,
 }
-/// A process that uses circuits. Programs that do not say who they are, such as curl and clients
-/// before 0.7, have no service and no version, and their address is their host.
+/// A process that uses circuits. Programs that do not say who they are, such as curl, have no
+/// service and no version, and their address is their host.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Client {
     /// Identifies the client in all responses.
@@ -9272,8 +9280,7 @@ pub struct Client {
     /// With `suspect`, from feature level 8 on: why and since when.
     #[prost(message, optional, tag = "19")]
     pub stop: ::core::option::Option<ClientStop>,
-    /// The id of its process, which tells the replicas of one host apart. Clients before 0.11 state
-    /// none.
+    /// The id of its process, which tells the replicas of one host apart. Absent if it states none.
     #[prost(uint32, optional, tag = "20")]
     pub pid: ::core::option::Option<u32>,
     /// Its first request that the nodes remember.
@@ -11202,7 +11209,7 @@ pub struct ClientInfo {
     pub service: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub host: ::prost::alloc::string::String,
-    /// The library and its version, e.g. "python/0.7.0".
+    /// The library and its version, e.g. "python/0.14.0".
     #[prost(string, tag = "4")]
     pub version: ::prost::alloc::string::String,
     /// The outcomes that the client has given up reporting since it started. For operators.
@@ -11367,7 +11374,7 @@ pub struct CircuitView {
     /// Only with `shedding`. Obey it in place of that share.
     #[prost(message, optional, tag = "21")]
     pub limit: ::core::option::Option<RunningLimit>,
-    /// Only with `shedding`: what its rejections say. Nodes before 0.10.0 do not send it.
+    /// Only with `shedding`: what its rejections say.
     #[prost(message, optional, boxed, tag = "22")]
     pub rejection: ::core::option::Option<::prost::alloc::boxed::Box<ViewRejection>>,
 }

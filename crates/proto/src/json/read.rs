@@ -88,7 +88,7 @@ impl MessageType {
 impl Field {
     pub(super) fn read(&self, value: &Value, message: &mut Vec<u8>) -> Result<(), JsonError> {
         match (self.shape, value) {
-            (_, Value::Null) => Err(JsonError::new("must not be null; leave it out instead")),
+            (_, Value::Null) => Err(JsonError::new("must not be null")),
             (Shape::Optional | Shape::Single, value) => self.kind.read(self.number, value, message),
             (Shape::List, Value::Array(values)) => {
                 for (i, value) in values.iter().enumerate() {

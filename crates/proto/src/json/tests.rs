@@ -206,7 +206,7 @@ fn errors_name_the_field() {
             "RegisterRequest",
             json!({"name": null}),
             "name",
-            "must not be null; leave it out instead",
+            "must not be null",
         ),
         (
             "RegisterRequest",

@@ -128,7 +128,10 @@ fn classes(policy: &mut v1::Policy, rng: &mut impl Rng) {
         ("404", Kind::Ignored(true)),
     ];
     let rules = kinds.map(|(class, kind)| (class.to_owned(), v1::ClassRule { kind: Some(kind) }));
-    policy.classes = Some(v1::ClassRules { rules: rules.into() });
+    policy.classes = Some(v1::ClassRules {
+        rules: rules.into(),
+        ..Default::default()
+    });
 }
 
 fn failure_rate(policy: &mut v1::Policy, rng: &mut impl Rng) {

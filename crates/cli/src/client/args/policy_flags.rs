@@ -56,10 +56,7 @@ impl FromArgMatches for PolicyArgs {
             .iter()
             .filter_map(|option| matches.get_many::<Policy>(option.name));
         for alone in given.flatten() {
-            match (&mut self.0.classes, &alone.classes) {
-                (Some(rules), Some(more)) => rules.extend(more.clone()),
-                _ => self.0 = self.0.overlaid(alone),
-            }
+            self.0 = self.0.overlaid(alone);
         }
         Ok(())
     }
@@ -130,7 +127,9 @@ fn expected(kind: Kind) -> String {
         Kind::Rate | Kind::RateOrOff => "a share such as 50% or 0.5, or off".to_owned(),
         Kind::Factor { .. } => "a number such as 1.5".to_owned(),
         Kind::Window => "a duration such as 10s or 5m, or a number of calls such as \"100 calls\"".to_owned(),
-        Kind::Classes => "CLASS=N, CLASS=off or CLASS=ignored, such as timeout=3, or none".to_owned(),
+        Kind::Classes => {
+            "CLASS=N, CLASS=off, CLASS=ignored or CLASS=none, such as timeout=3, or none".to_owned()
+        }
         Kind::Switch | Kind::Strategy | Kind::OpenOrClosed => words(kind).unwrap_or_default().join(" or "),
     }
 }

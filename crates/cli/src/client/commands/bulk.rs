@@ -151,7 +151,7 @@ impl Selection {
         }
         if result.refused > 0 {
             eprint_line(
-                "note: circuits that are not closed or have a mode are skipped; --force removes them too",
+                "note: circuits that are not closed, or have an incident or a mode, are skipped; --force removes them too",
             );
         }
         Ok(())

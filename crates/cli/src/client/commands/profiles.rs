@@ -44,7 +44,7 @@ pub(crate) struct SetProfile {
     #[arg(value_name = "PROFILE")]
     name: String,
     /// The circuits that have the profile, e.g. scope=shop,name=pay*,metadata.team=pay, or all. May
-    /// be repeated, and replaces all earlier ones
+    /// be repeated. Earlier bindings stay, unless you add --clear bindings
     #[arg(long, value_name = "CONDITIONS", value_parser = parse_standing_selector)]
     bind: Vec<v1::Selector>,
     /// If several profiles match a circuit, it has the one with the highest priority
@@ -130,6 +130,10 @@ async fn set(args: SetProfile) -> CommandResult {
             check_feature_level(&args.connection).await?;
         }
         let profile = change.apply(&args.name, current.clone())?;
+        let earlier = current.as_ref().and_then(|current| current.policy.as_ref());
+        if earlier.is_none_or(|earlier| earlier.classes.is_none()) {
+            super::class_rules::check_profile(&args.connection, &profile).await?;
+        }
         let request = v1::PutProfileRequest {
             profile: Some(profile.clone()),
             if_revision: Some(revision),
@@ -224,15 +228,22 @@ impl<'a> ProfileChange<'a> {
         for option in &self.clear_added {
             policy.clear_added(*option);
         }
+        let mut bindings = current.bindings;
+        if is_cleared(BINDINGS) {
+            bindings.clear();
+        }
+        for binding in &args.bind {
+            // The node's form of a selector can differ from the typed one.
+            let meaning = |binding: &v1::Selector| convert::selector(binding.clone()).ok();
+            if bindings.iter().all(|known| meaning(known) != meaning(binding)) {
+                bindings.push(binding.clone());
+            }
+        }
         Ok(v1::Profile {
             name: name.to_owned(),
             base: args.base.clone().or(current.base.filter(|_| !is_cleared(BASE))),
             policy: Some((&policy).into()),
-            bindings: match args.bind.is_empty() {
-                false => args.bind.clone(),
-                true if is_cleared(BINDINGS) => Vec::new(),
-                true => current.bindings,
-            },
+            bindings,
             priority: args.priority.unwrap_or(current.priority),
             ..Default::default()
         })

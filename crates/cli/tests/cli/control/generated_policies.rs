@@ -88,7 +88,12 @@ impl Generator {
                 ];
                 let classes = (0..self.0.random_range(0..4))
                     .map(|number| (self.name(number).into(), self.one_of(&rules)));
-                set(Value::Classes(&classes.collect()));
+                let classes = brama_core::policy::ClassRules::from_iter(classes);
+                set(Value::Classes(&match self.0.random_range(0..3) {
+                    0 if !classes.is_empty() => classes.replacing(),
+                    1 => classes.without("removed"),
+                    _ => classes,
+                }));
             }
         }
     }

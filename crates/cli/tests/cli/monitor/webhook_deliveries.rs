@@ -369,6 +369,34 @@ fn a_page_does_not_wait_behind_a_sweep() {
 }
 
 #[test]
+fn two_clusters_with_one_name_never_resolve_each_others_pages() {
+    let pager = Receiver::start(status("202 Accepted"));
+    let clusters = [(); 2].map(|()| Cluster::start(&one_node("")));
+    for is_restored_empty in [false, true] {
+        let before = open_alerts(&pager).len();
+        for cluster in &clusters {
+            let (nodes, node) = (cluster.endpoints(), cluster.node(0));
+            if is_restored_empty {
+                cluster.kill_node(0);
+                std::fs::remove_dir_all(node.data_dir()).unwrap();
+                let config = node.config_path();
+                run(
+                    &nodes,
+                    &["restore", "--empty", "--config", config.to_str().unwrap()],
+                );
+                cluster.start_node(0);
+                cluster.wait_until_ready();
+            }
+            add_pagerduty(&nodes, &pager, &[]);
+            open(&nodes, "payments");
+        }
+        eventually(|| (open_alerts(&pager).len() == before + 2).then_some(()));
+        run(&clusters[1].endpoints(), &["unregister", "payments"]);
+        eventually(|| (open_alerts(&pager).len() == before + 1).then_some(()));
+    }
+}
+
+#[test]
 fn after_a_restore_receivers_have_the_incidents_that_last() {
     let cluster = Cluster::start(&one_node(""));
     let (nodes, node) = (cluster.endpoints(), cluster.node(0));

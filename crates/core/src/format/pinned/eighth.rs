@@ -78,6 +78,7 @@ pub(super) fn batches(level: FeatureLevel) -> Vec<Batch> {
     let mut rejected = successes("doubts", 0);
     rejected.summary.rejected = 2;
     let classes = Policy::new().class("timeout", ClassRule::MaxAttempts(3));
+    let classes = classes.stored(FeatureLevel::EIGHTH, []).into_owned();
     let rate = Policy::new().min_reporters(2).failure_rate_threshold(0.5);
     let commands = [
         (0, Command::RaiseFeatureLevel { level }),

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::policy::profile::Profile;
 use crate::policy::spec::{Kind, OPTIONS, Value};
-use crate::policy::{GlobalOptions, OptionSet, Policy, PolicyChange, PolicyOption};
+use crate::policy::{ClassRules, GlobalOptions, OptionSet, Policy, PolicyChange, PolicyOption};
 use crate::selector::Selector;
 use crate::types::ids::Name;
 
@@ -89,6 +89,30 @@ impl Settings {
         }
     }
 
+    /// Whether `all`, the values that apply, agree with this value. True if it is not set.
+    pub fn holds_in(&self, field: Field, all: &Self) -> bool {
+        match self.class_rules(field).zip(all.class_rules(field)) {
+            Some((own, all)) => own.holds_in(all),
+            None => self.value(field).is_none_or(|own| Some(own) == all.value(field)),
+        }
+    }
+
+    /// Whether both set the field, and the higher layer overrules this value or a part of it.
+    pub fn is_hidden_by(&self, field: Field, higher: &Self) -> bool {
+        match self.class_rules(field).zip(higher.class_rules(field)) {
+            Some((own, higher)) => own.is_hidden_by(higher),
+            None => (self.value(field).zip(higher.value(field))).is_some_and(|(own, higher)| own != higher),
+        }
+    }
+
+    /// The rules of classes, if that is the field and it is set.
+    pub fn class_rules(&self, field: Field) -> Option<&ClassRules> {
+        match self.value(field)? {
+            FieldValue::Option(_, Value::Classes(rules)) => Some(rules),
+            _ => None,
+        }
+    }
+
     /// Whether nothing is set.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
@@ -135,7 +159,7 @@ impl Settings {
         self.with(fields, &Self::default())
     }
 
-    /// These settings, with the values that `over` sets.
+    /// These settings, with the whole values that `over` sets.
     pub(crate) fn overlaid(&self, over: &Self) -> Self {
         self.with(over.fields(), over)
     }

@@ -338,7 +338,7 @@ fn check_export(machine: &Machine, with_code: Option<bool>) {
     assert!(!changes.iter().any(EntryChange::differs), "{changes:#?}");
 }
 
-fn restored(machine: &Machine) -> Machine {
+pub(super) fn restored(machine: &Machine) -> Machine {
     let mut bytes = Vec::new();
     machine.freeze().write_to(&mut bytes).unwrap();
     Machine::thaw(Frozen::read_from(&mut &bytes[..]).unwrap())

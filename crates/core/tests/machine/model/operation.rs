@@ -583,6 +583,11 @@ fn window_options() -> impl Strategy<Value = Policy> {
         )
 }
 
+/// Rules that replace others at each level. `super::class_rules` tests those that merge.
+fn replacing(rules: ClassRules) -> ClassRules {
+    rules.stored(brama_core::FeatureLevel::THIRD, [])
+}
+
 fn other_options() -> impl Strategy<Value = Policy> {
     let rule = prop_oneof![
         4 => (1_u32..4).prop_map(ClassRule::MaxAttempts),
@@ -590,9 +595,9 @@ fn other_options() -> impl Strategy<Value = Policy> {
         3 => Just(ClassRule::Ignored),
     ];
     let classes = vec((select(RULES.to_vec()), rule), 0..4);
-    let classes = classes.prop_map(|rules| -> ClassRules {
+    let classes = classes.prop_map(|rules| {
         let named = rules.into_iter().map(|(class, rule)| (Name::from(class), rule));
-        named.collect()
+        replacing(named.collect())
     });
     (
         weighted(0.3, 1_u32..4),

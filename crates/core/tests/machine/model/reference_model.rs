@@ -47,6 +47,7 @@ pub(crate) struct ReferenceModel {
     has_level_10: bool,
     has_level_11: bool,
     has_level_13: bool,
+    has_level_14: bool,
     /// Whether the machine only estimates the calls of a client: see [`worst_clients`].
     pub(crate) is_beyond_bounds: bool,
     /// The rules that have decided something which no event shows.
@@ -155,6 +156,7 @@ impl ReferenceModel {
             has_level_10: level >= FeatureLevel::TENTH,
             has_level_11: level >= FeatureLevel::ELEVENTH,
             has_level_13: level >= FeatureLevel::THIRTEENTH,
+            has_level_14: level >= FeatureLevel::FOURTEENTH,
             defaults,
             ..Self::default()
         }
@@ -235,7 +237,7 @@ impl ReferenceModel {
             slow_call_rate_threshold: first!(slow_call_rate_threshold).unwrap_or(1.0),
             slow_as_failure: first!(slow_as_failure).unwrap_or(false),
             min_reporters: first!(min_reporters).unwrap_or(1),
-            classes: first!(classes).unwrap_or_default(),
+            classes: first!(classes).into_iter().flatten().collect(),
             half_open_failures: first!(half_open_failures).unwrap_or(1),
             half_open_timeout_ms: first!(half_open_timeout_ms).unwrap_or(0),
             half_open_timeout_to: first!(half_open_timeout_to).unwrap_or(StateName::Open),

@@ -137,6 +137,7 @@ impl Sender {
                 .cluster_id()
                 .map(|id| id.to_string())
                 .unwrap_or_default(),
+            lineage: self.replica.read(|machine| machine.lineage()),
             webhook: webhook.name.clone(),
             settings: webhook.settings.clone(),
             dashboard_url: self.dashboard_url.clone().or_else(first_voter),

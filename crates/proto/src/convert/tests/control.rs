@@ -181,7 +181,7 @@ fn bulk_commands_are_converted_with_all_fields() {
     }
     let with_id = v1::BulkRequest {
         command_id: [vec![0; 15], vec![7]].concat(),
-        selector: None,
+        selector: Some(v1::Selector::default()),
         ..with_action(Action::Close(v1::BulkClose {}))
     };
     let command = bulk(with_id, 42).unwrap();
@@ -218,6 +218,11 @@ fn invalid_bulk_commands_are_rejected() {
         ..close()
     };
     assert_eq!(field(bulk(without_action, 42)), "action");
+    let without_selector = v1::BulkRequest {
+        selector: None,
+        ..close()
+    };
+    assert_eq!(field(bulk(without_selector, 42)), "selector");
     let two_actions = v1::BulkRequest {
         unregister: Some(v1::BulkUnregister::default()),
         ..close()

@@ -18,7 +18,20 @@ fn window_ms(ms: u64) -> Option<v1::Window> {
 fn class(name: &str, kind: Kind) -> Option<v1::ClassRules> {
     Some(v1::ClassRules {
         rules: [(name.to_owned(), rule(kind))].into(),
+        ..Default::default()
     })
+}
+
+#[test]
+fn invalid_removals_of_rules_are_rejected() {
+    let many = (0..17).map(|n| n.to_string()).collect();
+    for remove in [vec!["404".to_owned()], vec![String::new()], many] {
+        let message = v1::Policy {
+            classes: class("404", Kind::Ignored(true)).map(|rules| v1::ClassRules { remove, ..rules }),
+            ..Default::default()
+        };
+        assert_eq!(field(crate::convert::policy(Some(message))), "policy.classes");
+    }
 }
 
 #[test]
@@ -145,6 +158,7 @@ fn invalid_policies_are_rejected() {
                 let ignored = |n: u32| (n.to_string(), rule(Kind::Ignored(true)));
                 p.classes = Some(v1::ClassRules {
                     rules: (0..17).map(ignored).collect(),
+                    ..Default::default()
                 });
             },
             "policy.classes",

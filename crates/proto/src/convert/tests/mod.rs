@@ -58,6 +58,7 @@ fn full_policy() -> v1::Policy {
                 ("404".to_owned(), rule(Kind::Ignored(true))),
             ]
             .into(),
+            ..Default::default()
         }),
         half_open_failures: Some(14),
         half_open_timeout_ms: Some(15_000),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use brama_core::FeatureLevel;
 use brama_core::policy::relevance::has_rate_rules;
 use brama_core::policy::spec::{OPTIONS, Value};
-use brama_core::policy::{EffectivePolicy, ExpiryStrategy, GlobalOptions, Policy};
+use brama_core::policy::{AddedOption, EffectivePolicy, ExpiryStrategy, GlobalOptions, Policy};
 use brama_proto::convert::{NO_CLASSES, OFF, effective_policy, option_text};
 use brama_proto::v1;
 
@@ -127,6 +127,16 @@ pub(crate) fn profile_options(profile: &Policy) -> Vec<(&'static str, String)> {
     let is_set = |option: &str| effective.own.iter().any(|own| own == option);
     let mut options = policy(&effective);
     options.retain(|(option, _)| is_set(option));
+    // An effective policy does not say what happens to the rules of lower layers.
+    let shown = options
+        .iter_mut()
+        .find(|(option, _)| *option == AddedOption::Classes.name());
+    if let (Some((_, text)), Some(rules)) = (shown, &profile.classes) {
+        let none = rules.replaces().then(|| NO_CLASSES.to_owned());
+        let set = (!rules.is_empty()).then(|| text.clone());
+        let removed = (rules.removed()).map(|class| format!("{}={NO_CLASSES}", unicode::escape_text(class)));
+        *text = Vec::from_iter(none.into_iter().chain(set).chain(removed)).join(", ");
+    }
     options
 }
 

@@ -161,6 +161,7 @@ impl Pair {
                 BulkAction::Unregister { force } => {
                     let circuit = self.model.status(&name).unwrap();
                     let is_plain = (circuit.state, circuit.mode()) == (StateName::Closed, Mode::Normal);
+                    let is_plain = is_plain && !self.model.spares_incident(at);
                     (*force || is_plain).then(|| {
                         self.model
                             .remove(at, EventKind::ConnectionUnregistered, Cause::Manual, reason);

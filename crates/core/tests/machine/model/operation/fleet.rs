@@ -431,7 +431,9 @@ fn policy() -> impl Strategy<Value = Policy> {
                 slow_call_duration_ms: slow,
                 slow_call_rate_threshold: Some(0.3),
                 slow_as_failure: Some(slow_as_failure),
-                classes: Some([("timeout".into(), timeouts), ("404".into(), ClassRule::Ignored)].into()),
+                classes: Some(super::replacing(
+                    [("timeout".into(), timeouts), ("404".into(), ClassRule::Ignored)].into(),
+                )),
                 ..other
             },
         )

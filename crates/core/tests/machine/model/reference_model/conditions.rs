@@ -14,6 +14,11 @@ impl Circuit {
 }
 
 impl ReferenceModel {
+    /// Whether a bulk command needs force because of the circuit's incident.
+    pub(crate) fn spares_incident(&self, at: usize) -> bool {
+        self.has_level_14 && self.circuits[at].has_incident()
+    }
+
     pub(crate) fn tell_conditions(&mut self) {
         for at in 0..self.circuits.len() {
             let circuit = &self.circuits[at];

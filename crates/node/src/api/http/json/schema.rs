@@ -237,6 +237,11 @@ fn limits() -> BTreeMap<String, Value> {
                 "propertyNames": { "minLength": 1, "maxLength": MAX_CLASS_BYTES, "pattern": name["pattern"] },
             }),
         ),
+        ("ClassRules.remove", json!({ "maxItems": MAX_CLASSES })),
+        (
+            "ClassRules.remove[]",
+            json!({ "minLength": 1, "maxLength": MAX_CLASS_BYTES, "pattern": name["pattern"] }),
+        ),
         ("ClassRule", json!({ "minProperties": 1 })),
         ("ClassRule.max_attempts", at_least_one.clone()),
         ("ClassRule.ignored", json!({ "const": true })),
@@ -279,7 +284,10 @@ fn limits() -> BTreeMap<String, Value> {
         ),
         ("SetModeRequest.mode", specified.clone()),
         ("SetModeRequest.duration_ms", mode_ms.clone()),
-        ("BulkRequest", json!({ "oneOf": actions.map(with_action) })),
+        (
+            "BulkRequest",
+            json!({ "required": ["selector"], "oneOf": actions.map(with_action) }),
+        ),
         ("BulkRequest.command_id", permit.clone()),
         (
             "BulkSetMode",

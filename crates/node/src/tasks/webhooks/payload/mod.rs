@@ -8,6 +8,7 @@ mod slack;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brama_core::command::ClusterId;
 use brama_core::event::incident::{Ending, Incident, Trigger};
 use brama_core::status::mode::Mode;
 use brama_core::types::text::cut;
@@ -26,6 +27,8 @@ const MAX_SUMMARY_REASON_BYTES: usize = 200;
 pub(super) struct Source {
     pub(super) cluster: String,
     pub(super) cluster_id: String,
+    /// See [`Machine::lineage`](brama_core::Machine::lineage).
+    pub(super) lineage: Option<ClusterId>,
     pub(super) webhook: Name,
     pub(super) settings: Arc<Settings>,
     /// Without a slash at the end.

@@ -59,7 +59,7 @@ pub(in crate::tasks::webhooks) fn resolve(source: &Source, name: &CircuitName) -
 
 /// An alert, and its end.
 pub(super) fn test(source: &Source) -> Vec<String> {
-    let key = format!("brama-test-{}", source.webhook);
+    let key = format!("brama-test-{}{}", source.webhook, suffix(source));
     let text = format!(
         "[{}] This is a test of the webhook {}.",
         source.cluster, source.webhook
@@ -81,12 +81,17 @@ fn action(source: &Source, action: &str, key: &str) -> Value {
     json!({"routing_key": routing_key, "event_action": action, "dedup_key": key})
 }
 
-/// The key of a circuit's alert. It must never change, and has no id, which a restore would change.
-/// It is a hash because names can be longer than the 255 characters of a key.
+/// The key of a circuit's alert. It must never change, so it does not have the id of the cluster,
+/// which a restore replaces. It is a hash because names can be longer than the 255 characters of a
+/// key.
 fn key(source: &Source, name: &CircuitName) -> String {
     let names = json!([source.cluster, name.scope, name.identifier]).to_string();
-    format!(
-        "brama-{}",
-        hex::encode(&digest(&SHA256, names.as_bytes()).as_ref()[..16])
-    )
+    let hash = hex::encode(&digest(&SHA256, names.as_bytes()).as_ref()[..16]);
+    format!("brama-{hash}{}", suffix(source))
+}
+
+/// Tells the keys of clusters with the same name apart. A cluster without a lineage has open alerts
+/// under keys without it.
+fn suffix(source: &Source) -> String {
+    source.lineage.map(|id| format!("-{id}")).unwrap_or_default()
 }
