@@ -5,8 +5,12 @@
 //! `#revision`. Times count from the start of the script (`@10s`). A command after `!` must be
 //! refused. The runner does more checks with each command: see [`run::Script`].
 //!
+//! A script begins at the newest feature level, unless its first command sets another one. It must
+//! end there. `tests/scripts/old` has the results of earlier levels, which a node needs to apply an
+//! old log. Those never change, so they are never updated.
+//!
 //! To update the scripts after an intended change, run
-//! `UPDATE_GOLDENFILES=1 cargo test -p brama-core --test machine golden`, and review the diff.
+//! `UPDATE_GOLDENFILES=1 cargo test -p brama-core --test machine golden::newest`, and review the diff.
 
 mod arguments;
 mod commands;
@@ -16,30 +20,37 @@ mod layers;
 mod run;
 mod show;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// Creates a test for each script, so that failures name the script.
+use brama_core::FeatureLevel;
+
+/// Creates a module with a test for each script of a folder, so that failures name the script.
 macro_rules! scripts {
-    ($($name:ident)*) => {
-        $(#[test]
-        fn $name() {
-            run_script(stringify!($name));
-        })*
+    ($module:ident in $folder:literal: $($name:ident)*) => {
+        mod $module {
+            $(#[test]
+            fn $name() {
+                super::run_script($folder, stringify!($name));
+            })*
 
-        const SCRIPTS: &[&str] = &[$(stringify!($name)),*];
+            #[test]
+            fn every_script_is_run() {
+                assert_eq!(
+                    super::scripts_in($folder),
+                    [$(stringify!($name)),*],
+                    "tests/machine/golden.rs must list all files of the folder"
+                );
+            }
+        }
     };
 }
 
 scripts! {
-    a_class_stops_a_client_by_its_own_limit
+    newest in "scripts":
     a_closed_circuit_has_a_grace_period
-    a_dead_dependency_gets_three_probes
-    a_doubtful_probe_prolongs_no_outage
     a_full_table_gives_up_idle_circuits
-    a_mode_or_a_reset_ends_all_stops
     a_rate_holds_without_the_worst_clients
     acquire
-    adaptive
     adaptive_rules
     added_options
     available
@@ -47,8 +58,11 @@ scripts! {
     bootstrap
     bulk
     bulk_unregister
+    bulk_unregister_spares_incidents
     bursts
     callers
+    class_rules
+    class_rules_of_an_upgrade
     classes
     cleanup
     close_circuit
@@ -58,7 +72,6 @@ scripts! {
     conditions
     configure
     configured_circuits_stay
-    counts_rates_and_retry_after_open_for_all
     decisions
     deployments
     derived_expiry
@@ -74,8 +87,6 @@ scripts! {
     failure_count
     failure_rate
     feature_level
-    five_failures_open_after_a_wait
-    five_failures_open_at_once
     global_options
     half_open
     half_open_failures
@@ -90,7 +101,6 @@ scripts! {
     late_reports
     layers
     level_7_has_no_rules_for_fleets
-    level_9_has_no_ranges
     limits
     list
     longer_retry_after
@@ -101,8 +111,6 @@ scripts! {
     never_expires
     offline_probes
     offline_successes
-    one_sick_client_stops_alone
-    only_sampled_calls_continue_a_run
     open
     open_circuit
     operators_options
@@ -126,7 +134,6 @@ scripts! {
     set_limits
     shadow_transitions
     shedding_by_decisions
-    shedding_ends
     short_periods
     silence_is_no_recovery
     slow_calls
@@ -147,23 +154,94 @@ scripts! {
     wrong_requests
 }
 
-#[test]
-fn every_script_is_run() {
-    let mut found: Vec<_> = std::fs::read_dir(folder())
-        .unwrap()
-        .map(|file| file.unwrap().file_name().into_string().unwrap())
+scripts! {
+    old in "scripts/old":
+    a_class_stops_a_client_by_its_own_limit
+    a_dead_dependency_gets_three_probes
+    a_doubtful_probe_prolongs_no_outage
+    a_mode_or_a_reset_ends_all_stops
+    acquire
+    adaptive
+    added_options
+    available
+    batches
+    bootstrap
+    bulk
+    bulk_unregister
+    callers
+    cleanup
+    close_circuit
+    closed
+    cluster_time
+    compare_and_set
+    configure
+    configured_circuits_stay
+    counts_rates_and_retry_after_open_for_all
+    deployments
+    derived_expiry
+    event_names
+    expiry
+    expiry_changes
+    expiry_jitter
+    failed_probe
+    failure_rate
+    five_failures_open_after_a_wait
+    five_failures_open_at_once
+    global_options
+    half_open
+    half_open_timeout
+    idempotency_keys
+    inheritance
+    late_reports
+    layers
+    level_9_has_no_ranges
+    limits
+    list
+    min_reporters
+    modes
+    never_expires
+    one_sick_client_stops_alone
+    only_sampled_calls_continue_a_run
+    open
+    open_circuit
+    operators_options
+    probe_timeout
+    profiles
+    progressive_backoff
+    ramp
+    ramp_changes
+    refused_changes_nothing
+    register
+    reset_circuit
+    shedding_ends
+    stale_timers
+    status
+    summaries
+    unregister
+    window_of_calls
+}
+
+fn scripts_in(folder: &str) -> Vec<String> {
+    let entries = std::fs::read_dir(path(folder)).unwrap().map(Result::unwrap);
+    let files = entries.filter(|entry| entry.path().is_file());
+    let mut names: Vec<_> = files
+        .map(|file| file.file_name().into_string().unwrap())
         .collect();
-    found.sort();
+    names.sort();
+    names
+}
+
+fn run_script(folder: &str, name: &str) {
+    let mut script = run::Script::new();
+    goldenscript::run(&mut script, path(folder).join(name)).unwrap();
+    let level = script.machine.feature_level();
     assert_eq!(
-        found, SCRIPTS,
-        "tests/machine/golden.rs must list all files of tests/scripts"
+        level == FeatureLevel::NEWEST,
+        folder == "scripts",
+        "a script of {folder} ends at level {level}"
     );
 }
 
-fn run_script(name: &str) {
-    goldenscript::run(&mut run::Script::new(), folder().join(name)).unwrap();
-}
-
-fn folder() -> &'static Path {
-    Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/scripts"))
+fn path(folder: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(folder)
 }

@@ -78,19 +78,23 @@ impl<'a> Arguments<'a> {
         Ok(Some(entries.collect::<Result<_>>()?))
     }
 
-    /// `classes="timeout:3, 404:ignored, 500:off"`.
+    /// `classes="timeout:3, 404:ignored, 500:off, 410:none"`. `replace=true`: they are the only rules.
     fn class_rules(&mut self) -> Result<Option<ClassRules>> {
         let Some(pairs) = self.pairs("classes")? else {
             return Ok(None);
         };
-        let rules = pairs.into_iter().map(|(class, rule)| {
-            let rule = match rule {
-                "ignored" => ClassRule::Ignored,
-                max => ClassRule::MaxAttempts(count_or_off(max)?),
-            };
-            Ok((Name::from(class), rule))
-        });
-        Ok(Some(rules.collect::<Result<_>>()?))
+        let mut rules = ClassRules::new();
+        for (class, rule) in pairs {
+            match rule {
+                "none" => rules = rules.without(class),
+                "ignored" => _ = rules.insert(class.into(), ClassRule::Ignored),
+                max => _ = rules.insert(class.into(), ClassRule::MaxAttempts(count_or_off(max)?)),
+            }
+        }
+        Ok(Some(match self.number("replace")? {
+            Some(true) => rules.replacing(),
+            _ => rules,
+        }))
     }
 
     /// What a report says beyond its outcomes: `classes="timeout:2" retry_after=30s sample=10/2/0`
@@ -205,9 +209,8 @@ impl<'a> Arguments<'a> {
 
     /// `feature_level=2`. The default is the first level.
     pub(crate) fn feature_level(&mut self) -> Result<FeatureLevel> {
-        Ok(FeatureLevel::from_number(
-            self.number("feature_level")?.unwrap_or(0),
-        ))
+        let number = self.number("feature_level")?;
+        Ok(number.map_or(FeatureLevel::NEWEST, FeatureLevel::from_number))
     }
 
     /// `clear="max_attempts, window"`.

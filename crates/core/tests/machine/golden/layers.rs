@@ -4,6 +4,7 @@ use brama_core::command::Declare;
 use brama_core::policy::deployment::Process;
 use brama_core::policy::entries::{Apply, Entry, EntryChange};
 use brama_core::policy::layers::{Field, FieldValue, LayerChange, Settings, Target};
+use brama_core::policy::spec::Value;
 use brama_core::selector::Pattern;
 use brama_core::{Command, Name};
 
@@ -108,6 +109,12 @@ fn target_text(target: &Target) -> String {
 fn values(settings: &Settings) -> String {
     let values = Field::all().filter_map(|field| {
         let value = match settings.value(field)? {
+            FieldValue::Option(_, Value::Classes(rules)) => {
+                let removed = rules.removed().map(|class| format!("-{class}"));
+                let named = rules.keys().map(Name::to_string).chain(removed);
+                let only = if rules.replaces() { "only" } else { "" };
+                format!("{only}({})", named.collect::<Vec<_>>().join(","))
+            }
             FieldValue::Option(_, value) => format!("{value:?}").matches(char::is_numeric).collect(),
             FieldValue::Base(base) => base.to_string(),
             FieldValue::Bindings(bindings) => bindings.len().to_string(),

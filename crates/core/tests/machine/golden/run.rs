@@ -5,13 +5,13 @@ use std::error::Error;
 
 use brama_core::circuit::StateName;
 use brama_core::circuit::circuit_counts::CircuitCounts;
-use brama_core::command::Due;
 use brama_core::command::query::{CircuitStatus, ListQuery};
+use brama_core::command::{Bootstrap, Due};
 use brama_core::format::snapshot::Frozen;
 use brama_core::limits::MAX_FIRE;
 use brama_core::status::condition::Condition;
 use brama_core::status::mode::Mode;
-use brama_core::{Batch, CircuitName, ClusterTime, Command, Machine};
+use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine};
 use goldenscript::{Context, Runner};
 
 use crate::golden::arguments::{Arguments, Result};
@@ -30,6 +30,7 @@ use crate::support::{START, TERM};
 pub(crate) struct Script {
     pub(crate) machine: Machine,
     replica: Machine,
+    has_begun: bool,
     /// Milliseconds since [`START`].
     pub(crate) ms: u64,
     /// The random number of the next log entries.
@@ -50,6 +51,13 @@ impl Runner for Script {
         command: &goldenscript::Command,
         _: &Context,
     ) -> std::result::Result<String, Box<dyn Error>> {
+        let sets_level = matches!(command.name.as_str(), "bootstrap" | "raise_feature_level");
+        if !std::mem::replace(&mut self.has_begun, true) && !sets_level {
+            self.apply(Command::Bootstrap(Box::new(Bootstrap {
+                feature_level: FeatureLevel::NEWEST,
+                ..Bootstrap::default()
+            })))?;
+        }
         let mut arguments = Arguments(command.consume_args());
         let output = commands::run(self, &command.name, &mut arguments)?;
         arguments.end()?;
@@ -62,6 +70,7 @@ impl Script {
         Self {
             machine: Machine::new(),
             replica: Machine::new(),
+            has_begun: false,
             ms: 0,
             random: 0,
             remembered: Vec::new(),
