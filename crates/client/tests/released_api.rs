@@ -1,8 +1,7 @@
-//! A program that was written against the first release, a0856c1, and uses every public item of it.
-//! It compiles and passes with every later build.
+//! A program that uses every public item of the last release. It compiles and passes with every
+//! later build.
 //!
-//! So nothing here is changed to fit a newer client. What is new gets tests elsewhere, and a new
-//! release may get a file like this.
+//! So nothing here is changed to fit a newer client. A release adds a file for its new items.
 //!
 //! Types are written out where a program could name them. Enums are matched without `_` unless they
 //! are `#[non_exhaustive]`: one more variant would break the programs that did so.
@@ -11,20 +10,20 @@
 #![allow(clippy::needless_update, reason = "a later release may have more fields")]
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-#[path = "released_api/added_by_0_10.rs"]
-mod added_by_0_10;
-#[path = "released_api/added_by_0_11.rs"]
-mod added_by_0_11;
-#[path = "released_api/added_by_0_13.rs"]
-mod added_by_0_13;
-#[path = "released_api/added_by_0_6.rs"]
-mod added_by_0_6;
-#[path = "released_api/added_by_0_7.rs"]
-mod added_by_0_7;
-#[path = "released_api/added_by_0_8.rs"]
-mod added_by_0_8;
-#[path = "released_api/added_by_0_9.rs"]
-mod added_by_0_9;
+#[path = "released_api/conditions.rs"]
+mod conditions;
+#[path = "released_api/deployments.rs"]
+mod deployments;
+#[path = "released_api/incidents.rs"]
+mod incidents;
+#[path = "released_api/limits.rs"]
+mod limits;
+#[path = "released_api/meanings.rs"]
+mod meanings;
+#[path = "released_api/readiness.rs"]
+mod readiness;
+#[path = "released_api/rules.rs"]
+mod rules;
 
 use std::collections::{BTreeSet, HashSet};
 use std::convert::Infallible;

@@ -1,5 +1,4 @@
-//! A program that was written against 0.13.0, and uses the public items that 0.12.0 did not have.
-//! Nothing here is changed to fit a newer client.
+//! The public items for readiness and forwarded calls.
 
 use std::time::Duration;
 

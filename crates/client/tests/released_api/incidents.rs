@@ -1,5 +1,4 @@
-//! A program that was written against 0.7.0, 0e911e4, and uses the public items that 0.6.0 did not
-//! have. Nothing here is changed to fit a newer client.
+//! The public items for incidents and replaced modes.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,4 @@
-//! A program that was written against 0.8.0, 9cdf7ae3, and uses the public items that 0.7.0 did not
-//! have. Nothing here is changed to fit a newer client.
+//! The public items for deployments, hooks, shedding and the standalone client.
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex};

@@ -1,5 +1,4 @@
-//! A program that was written against 0.10.0, 627a9683, and uses the public items that 0.9.0 did
-//! not have. Nothing here is changed to fit a newer client.
+//! The public items for conditions.
 
 use brama_client::{CircuitStatus, Condition, Event, EventDetails, RejectionCause, Shedding};
 

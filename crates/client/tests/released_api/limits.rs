@@ -1,5 +1,4 @@
-//! A program that was written against 0.9.0, e740d7ee, and uses the public items that 0.8.0 did not
-//! have. Nothing here is changed to fit a newer client.
+//! The public items for limits and the causes of rejections.
 
 use std::sync::Arc;
 

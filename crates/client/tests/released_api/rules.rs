@@ -1,5 +1,4 @@
-//! A program that was written against 0.6.0, 8f19f66, and uses the public items that 0.1.0 did not
-//! have. Nothing here is changed to fit a newer client.
+//! The public items for rules, modes, profiles and bulk commands.
 
 use std::io;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! A program that was written against 0.11.0, d19957ce, and uses the public items that 0.10.0 did
-//! not have. Nothing here is changed to fit a newer client.
+//! The public items for meanings, the ends of incidents and selectors.
 
 use brama_client::{
     CircuitStatus, ClientBuilder, Condition, Finding, Goodput, Incident, IncidentEnding, LimitEffect,
