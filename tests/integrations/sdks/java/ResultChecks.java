@@ -77,7 +77,9 @@ final class ResultChecks {
     apache5.addHeader(header, "7");
     return List.of(
         okHttp,
-        retrofit2.Response.error(ResponseBody.create("", null), okHttp),
+        okHttp.isSuccessful()
+            ? retrofit2.Response.success("", okHttp)
+            : retrofit2.Response.error(ResponseBody.create("", null), okHttp),
         feign.Response.builder()
             .request(request)
             .status(status)
