@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
 )
 
 // After this time, a response is a success as soon as its caller does not wait for the body. So a
@@ -34,6 +36,7 @@ func newDownload(body io.ReadCloser, call *Call, cancel func()) *download {
 		call.circuit.gate.StopTiming(&call.ticket)
 		d.mu.Lock()
 		defer d.mu.Unlock()
+		d.noteDelivery()
 		call.circuit, d.timer = nil, time.AfterFunc(bodyWaitLimit, func() {
 			d.endIf(nil, func() bool {
 				d.late = true
@@ -42,6 +45,11 @@ func newDownload(body io.ReadCloser, call *Call, cancel func()) *download {
 		})
 	}
 	return d
+}
+
+// noteDelivery keeps a caller who leaves a flowing body from causing a timeout. It needs the lock.
+func (d *download) noteDelivery() {
+	d.call.ticket.Deliveries.Note(d.call.ticket.AdmittedAt, base.Now())
 }
 
 func (d *download) Read(buffer []byte) (int, error) {
@@ -54,7 +62,9 @@ func (d *download) Read(buffer []byte) (int, error) {
 		cause = nil
 	}
 	d.endIf(cause, func() bool {
-		d.reading = false
+		if d.reading = false; count > 0 && d.call.circuit != nil {
+			d.noteDelivery()
+		}
 		return err != nil || d.late
 	})
 	if err != nil {

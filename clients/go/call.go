@@ -17,6 +17,9 @@ import (
 //
 // work gets [Call.Context], and [Call.Done] says how its error counts. A panic is a failure, and
 // passes through. The call ends when work returns, so read a stream inside work.
+//
+// A returned response of net/http, or of a library such as resty, counts as with a [Transport]. A
+// returned query that has not run is ignored.
 func Execute[T any](ctx context.Context, circuit *Circuit, work func(context.Context) (T, error)) (T, error) {
 	return ExecuteWithFallback(ctx, circuit, work, nil)
 }
@@ -28,6 +31,7 @@ func ExecuteWithFallback[T any](
 	work func(context.Context) (T, error), fallback func(context.Context, *RejectedError) (T, error),
 ) (result T, err error) {
 	var call Call
+	circuit = circuit.current()
 	if err := call.begin(ctx, circuit); err != nil {
 		if rejection, ok := err.(*RejectedError); ok {
 			if fallback != nil {
@@ -44,9 +48,10 @@ func ExecuteWithFallback[T any](
 		defer call.ticket.MarkGoroutine()()
 	}
 	result, err = work(call.ctx)
-	call.Done(err)
-	if t := reflect.TypeOf(result); outcome.CanHideWork(t) && err == nil && !circuit.results.IsHarmless(t) {
-		circuit.client.unseen.Check(circuit.gate.Name(), circuit.results, result)
+	if t := reflect.TypeOf(result); outcome.CanHideWork(t) && err == nil && !circuit.shared.results.IsHarmless(t) {
+		call.endWithResult(result)
+	} else {
+		call.Done(err)
 	}
 	return result, err
 }
@@ -67,6 +72,7 @@ func (c *Circuit) Do(ctx context.Context, work func(context.Context) error) erro
 // probe. After 30 s or a quarter of their time, eight of them pass. The others wait for at most
 // their whole time, or for 2 minutes without a limit.
 func (c *Circuit) Allow(ctx context.Context) (call Call, err error) {
+	c = c.current()
 	err = call.begin(ctx, c)
 	if rejection, ok := err.(*RejectedError); ok {
 		c.noteUnanswered(rejection, &call.ticket)
@@ -141,8 +147,9 @@ func (c *Call) Context() context.Context { return c.ctx }
 // Done ends the call with its error. The first of these rules that applies decides:
 //
 //   - A call that has passed [Settings.Timeout] is a failure of the class timeout.
-//   - A call with an error is ignored if its caller has cancelled it before [Settings.DropLimit].
-//     So do not cancel the context of Allow before Done. A passed deadline is no cancellation.
+//   - A call with an error is ignored if its caller has cancelled it, unless it has hung: see
+//     [Config.DropLimit]. So do not cancel the context of Allow before Done. A passed deadline is
+//     no cancellation.
 //   - It is ignored if the error is the rejection of another circuit, or if IsExcluded says so.
 //   - It is a success if IsSuccessful says so. Without that function, it is one if err is nil.
 //   - It is ignored if net/http or grpc-go has found the request invalid, or if a limiter, a pool or
@@ -170,7 +177,8 @@ func (c *Call) Done(err error) {
 func (c *Call) classify(err error, response *http.Response) outcome.Outcome {
 	g := c.circuit.gate
 	return c.circuit.classifier.Classify(c.ctx, err, outcome.EndedCall{
-		AdmittedAt: c.ticket.AdmittedAt, SawSuccess: g.SawSuccess(&c.ticket), ReportsLoad: g.ReportsLoad(), Response: response,
+		AdmittedAt: c.ticket.AdmittedAt, SawSuccess: g.SawSuccess(&c.ticket), ReportsLoad: g.ReportsLoad(),
+		IsAdaptive: g.MayBeAdaptive(), Response: response,
 	})
 }
 

@@ -1,6 +1,7 @@
 package brama
 
 import (
+	"cmp"
 	"context"
 	"reflect"
 	"time"
@@ -57,6 +58,8 @@ func (c *Circuit) afterCall(counted outcome.Kind, admittedAt base.Instant) {
 	client := c.client
 	if !client.config.Standalone && client.runtime.IsAlone() {
 		client.runtime.DropAfterClose(c.gate)
+	} else if c.gate.IsForgotten() {
+		client.runtime.ReportForgotten(c.gate)
 	}
 	if client.config.OnCall != nil {
 		c.onCall(counted, admittedAt)
@@ -69,7 +72,7 @@ func (c *Circuit) onCall(counted outcome.Kind, admittedAt base.Instant) {
 		duration = base.Now().Since(admittedAt)
 	}
 	defer c.client.log.LogPanic()
-	c.client.config.OnCall(c, outcomeNames[counted], duration)
+	c.client.config.OnCall(cmp.Or(c.handle, c), outcomeNames[counted], duration)
 }
 
 // A listener is a Settings.OnStateChange.

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unicode"
 	"unicode/utf8"
@@ -30,13 +31,13 @@ type Settings struct {
 	// Name and Scope identify the circuit in the whole fleet. Each has at most 255 bytes, and no
 	// control characters.
 	Name, Scope string
-	// Policy and Metadata register the circuit. A circuit that the cluster has keeps its own, and
-	// the log says which options differ.
+	// Policy and Metadata register the circuit. If the program states [Config.Service], its newest
+	// process also sets the Policy of a circuit that the cluster has. The log says if it does not.
 	Policy   Policy
 	Metadata map[string]string
-	// FollowDeployment lets the newest process of [Config.Service] set the Policy, also if the
-	// cluster has the circuit.
-	FollowDeployment bool
+	// KeepPolicy leaves the policy of such a circuit as it is. FollowDeployment sets it even if it
+	// is empty, if the service is not stated, or if other services call the circuit too.
+	KeepPolicy, FollowDeployment bool
 
 	// IsSuccessful reports whether a call with this error, which can be nil, is a success. Without
 	// it, only nil is.
@@ -61,16 +62,20 @@ type Settings struct {
 type Circuit struct {
 	client     *Client
 	gate       *admission.Gate
-	results    *outcome.CheckedTypes
+	shared     *sharedCircuit
 	timeout    time.Duration
 	classifier outcome.Classifier
+	// After the client has forgotten the name, a successor has its new gate. The handle of a
+	// successor is the circuit that the program has.
+	successor atomic.Pointer[Circuit]
+	handle    *Circuit
 }
 
 // Circuit declares a circuit, and registers it in the background. Each error matches [ErrConfig].
 //
 // All declarations of a name share one state. A later Policy or Metadata replaces the earlier one
 // in this process. Each OnStateChange is called, but of the closures of one function only the last.
-// The client never forgets a circuit, so do not make names from unbounded input.
+// Above 10,000 names, the client forgets idle ones without OnStateChange. Their Circuits still work.
 func (c *Client) Circuit(settings Settings) (*Circuit, error) {
 	circuit := base.Name{Scope: settings.Scope, Identifier: settings.Name}
 	if !isName(circuit.Identifier) || (circuit.Scope != "" && !isName(circuit.Scope)) {
@@ -79,11 +84,10 @@ func (c *Client) Circuit(settings Settings) (*Circuit, error) {
 	if !isLimit(settings.Timeout) || !isLimit(settings.DropLimit) {
 		return nil, base.ConfigError("Timeout and DropLimit must be at least 1ms, not %v and %v", settings.Timeout, settings.DropLimit)
 	}
-	shared, err := c.findOrAddCircuit(circuit, &settings)
-	if err != nil {
-		return nil, err
+	if settings.KeepPolicy && settings.FollowDeployment {
+		return nil, base.ConfigError("set only one of KeepPolicy and FollowDeployment")
 	}
-	clusterOnly, err := shared.declare(&settings)
+	shared, clusterOnly, err := c.declare(circuit, &settings)
 	if err != nil {
 		return nil, err
 	}
@@ -94,7 +98,7 @@ func (c *Client) Circuit(settings Settings) (*Circuit, error) {
 		c.warnOfIgnoredOptions(circuit, clusterOnly)
 	}
 	return &Circuit{
-		client: c, gate: shared.gate, results: &shared.results, timeout: max(settings.Timeout, 0),
+		client: c, gate: shared.gate, shared: shared, timeout: max(settings.Timeout, 0),
 		classifier: outcome.Classifier{
 			Settings: c.settings, Log: c.log, Circuit: circuit,
 			IsSuccessful: settings.IsSuccessful, IsExcluded: settings.IsExcluded,
@@ -128,7 +132,7 @@ func (c *Circuit) Scope() string { return c.gate.Name().Scope }
 // State is the state by which this process decides now. It needs no request. It is closed until
 // the cluster has answered, and while an adaptive circuit has stopped its fleet. So a consumer
 // of a queue pauses by [Circuit.WaitReady] instead.
-func (c *Circuit) State() State { return State(c.gate.CurrentState()) }
+func (c *Circuit) State() State { return State(c.current().gate.CurrentState()) }
 
 // ReadyIn is the time until this process should try its next call, or 0 if it should do so now.
 // It does not wait, makes no request, and counts as no call. The next call can still be rejected.
@@ -136,7 +140,7 @@ func (c *Circuit) State() State { return State(c.gate.CurrentState()) }
 // It is positive while the circuit is open or forced open, or while this client is suspended. In a
 // half-open circuit, and while an adaptive one has stopped its fleet, it is positive for 0.5 to 5 s
 // after a rejection. A limit or a ramp leaves it at 0. It is 5 s if the pause has no known end.
-func (c *Circuit) ReadyIn() time.Duration { return c.gate.ReadyIn() }
+func (c *Circuit) ReadyIn() time.Duration { return c.current().gate.ReadyIn() }
 
 // WaitReady waits until [Circuit.ReadyIn] is 0, and then returns nil. That needs no call, so a
 // consumer of a queue can wait here before each message, and its next call can be the probe.
@@ -144,7 +148,7 @@ func (c *Circuit) ReadyIn() time.Duration { return c.gate.ReadyIn() }
 // The error is that of ctx, also if ctx has ended before, or else [ErrClosed] if [Client.Close] has
 // ended the wait. A closed client does not wait. [Config.Timeout] does not limit the wait.
 func (c *Circuit) WaitReady(ctx context.Context) error {
-	return c.gate.WaitReady(ctx, c.client.runtime.Life())
+	return c.current().gate.WaitReady(ctx, c.client.runtime.Life())
 }
 
 func isName(text string) bool {

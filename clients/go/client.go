@@ -24,6 +24,12 @@ type Client struct {
 
 	// declaring makes the first declaration of a circuit one step.
 	declaring sync.Mutex
+	// The limit of circuits, and how many have stayed at the last forgetting. Both need declaring.
+	maxCircuits, kept int
+	// The number of circuits so far, which is the clock of their last uses.
+	added atomic.Uint64
+	// The program has stated Config.Service.
+	hasService bool
 
 	mu            sync.RWMutex
 	circuits      map[base.Name]*sharedCircuit
@@ -48,11 +54,13 @@ func NewClient(config Config) (*Client, error) {
 
 // assembleClient starts nothing.
 func assembleClient(config Config) (*Client, error) {
+	hasService := config.statedService() != ""
 	config, err := config.complete()
 	if err != nil {
 		return nil, err
 	}
 	c := &Client{
+		maxCircuits: maxCircuits, hasService: hasService,
 		config: config, settings: config.settings(), log: base.NewLog(config.Logger, publicError),
 		callbacks: base.NewMailbox[func()](), circuits: map[base.Name]*sharedCircuit{}, ignoredOptions: map[string]bool{},
 	}

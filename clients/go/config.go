@@ -40,7 +40,7 @@ type Config struct {
 	Token string
 
 	// Service is the name of this client for the nodes (BRAMA_SERVICE). The default is the name of
-	// the program.
+	// the program. Only the policies of a stated service follow its deployments by default.
 	Service string
 	// Timeout limits requests, Flush and Close if their context has no deadline (BRAMA_TIMEOUT).
 	// The default is 5 s.
@@ -59,7 +59,8 @@ type Config struct {
 	Logger *slog.Logger
 
 	// DropLimit makes a call that its caller cancels after so long a failure of the class timeout.
-	// By default, all cancelled calls are ignored.
+	// With Off, all cancelled calls are ignored. By default, one counts if it has run for far longer
+	// than the successes of its circuit, and none has ended meanwhile.
 	DropLimit time.Duration
 	// Classify and Reason choose the class and the reason of a failure, or return "" for the usual
 	// one. What a [Failure] states goes first. A reason still loses its secrets.
@@ -76,8 +77,7 @@ type Config struct {
 	OnConnectivity func(online bool)
 
 	// WarnUnseen can be Off (BRAMA_WARN_UNSEEN=false). Otherwise the log has one warning for each
-	// type of a stream, a lazy query or a response with a status from 500 that [Execute] returns,
-	// because such a call counts as a success.
+	// type of a stream or a lazy query that [Execute] returns, because the client cannot see its end.
 	WarnUnseen Switch
 }
 
@@ -135,7 +135,7 @@ func (c Config) complete() (Config, error) {
 	if !isLimit(c.DropLimit) {
 		return c, base.ConfigError("DropLimit must be at least 1ms, not %v", c.DropLimit)
 	}
-	if c.Service = cmp.Or(c.Service, os.Getenv("BRAMA_SERVICE")); c.Service == "" && len(os.Args) > 0 {
+	if c.Service = c.statedService(); c.Service == "" && len(os.Args) > 0 {
 		c.Service = filepath.Base(os.Args[0])
 	}
 	if text := os.Getenv("BRAMA_TIMEOUT"); c.Timeout == 0 && text != "" {
@@ -165,6 +165,8 @@ func (c Config) complete() (Config, error) {
 	}
 	return c, base.ConfigError("OnUnreachable must be local, allow or reject, not %q", c.OnUnreachable)
 }
+
+func (c Config) statedService() string { return cmp.Or(c.Service, os.Getenv("BRAMA_SERVICE")) }
 
 // shortUnits accepts the units that the command line knows for the same variable.
 var shortUnits = strings.NewReplacer(" ", "", "msec", "ms", "millis", "ms",

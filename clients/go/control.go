@@ -63,7 +63,7 @@ type Totals struct {
 // The errors of Register, Status, Open and Reset are a [*ClusterError], or match [ErrClosed] or
 // the error of ctx.
 func (c *Circuit) Register(ctx context.Context) error {
-	g, client := c.gate, c.client
+	g, client := c.current().gate, c.client
 	if client.config.Standalone {
 		return nil
 	}
@@ -75,7 +75,7 @@ func (c *Circuit) Register(ctx context.Context) error {
 
 // Status reads the circuit from the cluster. It includes all outcomes of this client so far.
 func (c *Circuit) Status(ctx context.Context) (Status, error) {
-	g, client := c.gate, c.client
+	g, client := c.current().gate, c.client
 	if client.config.Standalone {
 		return c.localStatus(), nil
 	}
@@ -103,7 +103,7 @@ func (c *Circuit) Open(ctx context.Context, reason string, expiry time.Duration)
 	}
 	if c.client.config.Standalone {
 		// Without defaults, the period is 0 unless expiry sets it.
-		c.gate.OpenAlone(reason, policy.offlineRules(admission.OfflineRules{}, true).Open)
+		c.current().gate.OpenAlone(reason, policy.offlineRules(admission.OfflineRules{}, true).Open)
 		return nil
 	}
 	return publicError(c.command(ctx, "/open", reason, body))
@@ -112,14 +112,14 @@ func (c *Circuit) Open(ctx context.Context, reason string, expiry time.Duration)
 // Reset closes the circuit for all clients, and clears its failures. It needs the role operate.
 func (c *Circuit) Reset(ctx context.Context, reason string) error {
 	if c.client.config.Standalone {
-		c.gate.ResetAlone()
+		c.current().gate.ResetAlone()
 		return nil
 	}
 	return publicError(c.command(ctx, "/reset", reason, base.Object{}))
 }
 
 func (c *Circuit) command(ctx context.Context, path, reason string, body base.Object) error {
-	g, client := c.gate, c.client
+	g, client := c.current().gate, c.client
 	ctx, cancel := client.runtime.Limit(ctx)
 	defer cancel()
 	if err := client.runtime.Prepare(ctx, g); err != nil {
@@ -147,7 +147,7 @@ func (c *Circuit) path(suffix string) string {
 
 // localStatus is the Status of a standalone client's circuit.
 func (c *Circuit) localStatus() Status {
-	state, all, failures := c.gate.StatusAlone()
+	state, all, failures := c.current().gate.StatusAlone()
 	status := Status{
 		State: State(state), FailureCount: uint32(failures), Totals: Totals{all.Successes, all.Failures, all.Ignored, all.Rejected},
 	}

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"reflect"
 	"sync"
+	"sync/atomic"
 
 	"brama.example/brama.git/clients/go/internal/admission"
 	"brama.example/brama.git/clients/go/internal/base"
@@ -16,6 +17,8 @@ type sharedCircuit struct {
 	name    base.Name
 	gate    *admission.Gate
 	results outcome.CheckedTypes
+	// The value of Client.added at the last use.
+	usedAt atomic.Uint64
 
 	// mu puts the declarations in order. It is taken before the lock of the gate.
 	mu       sync.Mutex
@@ -32,6 +35,7 @@ type declaration struct {
 	registration admission.Registration
 	// The options that the offline breaker lacks.
 	clusterOnly []string
+	keepsPolicy bool
 }
 
 func (c *Client) findCircuit(circuit base.Name) *sharedCircuit {
@@ -42,52 +46,80 @@ func (c *Client) findCircuit(circuit base.Name) *sharedCircuit {
 
 // findOrAddCircuit adds no circuit whose settings are invalid.
 func (c *Client) findOrAddCircuit(circuit base.Name, settings *Settings) (*sharedCircuit, error) {
-	if known := c.findCircuit(circuit); known != nil {
+	if known := c.findCircuit(circuit); known != nil && !known.gate.IsForgotten() {
 		return known, nil
 	}
-	declared, err := declaration{}.with(settings, c.config.Standalone)
+	declared, err := declaration{}.with(settings, c)
 	if err != nil {
 		return nil, err
 	}
+	return c.addCircuit(circuit, declared, settings.OnStateChange), nil
+}
+
+// addCircuit returns the known circuit if there is one. onChange can be nil.
+func (c *Client) addCircuit(circuit base.Name, declared declaration, onChange listener) *sharedCircuit {
 	c.declaring.Lock()
 	defer c.declaring.Unlock()
 	if known := c.findCircuit(circuit); known != nil {
-		return known, nil
+		return known
 	}
-	added := &sharedCircuit{client: c, name: circuit, declared: declared, listeners: withListener(nil, settings.OnStateChange)}
+	// Only the holder of declaring changes the map.
+	if len(c.circuits) >= max(c.maxCircuits, c.kept+c.maxCircuits/2) {
+		c.forgetIdle()
+	}
+	added := &sharedCircuit{client: c, name: circuit, declared: declared, listeners: withListener(nil, onChange)}
+	added.usedAt.Store(c.added.Add(1))
 	added.gate = c.runtime.AddGate(circuit, declared.registration, added.announce)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.circuits[circuit] = added
-	return added, nil
+	return added
 }
 
-// declare changes nothing if the settings are invalid.
-func (s *sharedCircuit) declare(settings *Settings) (clusterOnly []string, err error) {
+// declare changes nothing if the settings are invalid. It returns the options that the offline
+// breaker lacks.
+func (c *Client) declare(circuit base.Name, settings *Settings) (*sharedCircuit, []string, error) {
+	for {
+		shared, err := c.findOrAddCircuit(circuit, settings)
+		if err != nil {
+			return nil, nil, err
+		}
+		if clusterOnly, isDone, err := shared.declare(settings); isDone {
+			return shared, clusterOnly, err
+		}
+	}
+}
+
+// declare is not done if the client has just forgotten s.
+func (s *sharedCircuit) declare(settings *Settings) (clusterOnly []string, isDone bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	declared, err := s.declared.with(settings, s.client.config.Standalone)
-	if err != nil {
-		return nil, err
+	if s.gate.IsForgotten() {
+		return nil, false, nil
 	}
+	declared, err := s.declared.with(settings, s.client)
+	if err != nil {
+		return nil, true, err
+	}
+	s.markUsed()
 	s.listening.Lock()
 	s.listeners = withListener(s.listeners, settings.OnStateChange)
 	s.listening.Unlock()
 	s.declared = declared
 	s.gate.Declare(declared.registration)
-	return declared.clusterOnly, nil
+	return declared.clusterOnly, true, nil
 }
 
 // with is the declaration after further settings.
-func (d declaration) with(settings *Settings, standalone bool) (declaration, error) {
-	r := &d.registration
+func (d declaration) with(settings *Settings, client *Client) (declaration, error) {
+	r, standalone := &d.registration, client.config.Standalone
 	samePolicy := reflect.DeepEqual(settings.Policy, Policy{}) || reflect.DeepEqual(settings.Policy, d.policy)
 	sameMetadata := len(settings.Metadata) == 0 || maps.Equal(settings.Metadata, r.Metadata)
 	isFirst := r.OfflineRules == nil
-	if !isFirst && samePolicy && sameMetadata && (r.Follows || !settings.FollowDeployment) {
+	if !isFirst && samePolicy && sameMetadata && (r.Follows || !settings.FollowDeployment) && (d.keepsPolicy || !settings.KeepPolicy) {
 		return d, nil
 	}
-	r.Follows = r.Follows || settings.FollowDeployment
+	r.Follows, d.keepsPolicy = r.Follows || settings.FollowDeployment, d.keepsPolicy || settings.KeepPolicy
 	if !samePolicy {
 		d.policy = settings.Policy
 		d.policy.Classes = maps.Clone(d.policy.Classes)
@@ -109,7 +141,8 @@ func (d declaration) with(settings *Settings, standalone bool) (declaration, err
 		r.Policy = base.Encode(encoded)
 	}
 	policy := d.policy
-	r.Classes = policy.classRules()
+	r.FollowsByDefault = len(encoded) > 0 && client.hasService && !r.Follows && !d.keepsPolicy
+	r.IsAdaptive, r.Classes = policy.Adaptive == On, policy.classRules()
 	r.OfflineRules = func(defaults admission.OfflineRules) admission.OfflineRules {
 		return policy.offlineRules(defaults, standalone)
 	}

@@ -45,7 +45,7 @@ func ExampleNewClient() {
 	defer client.Close(ctx)
 
 	payments := client.MustCircuit(brama.Settings{
-		Name: "payments", Policy: brama.Policy{Adaptive: brama.On}, FollowDeployment: true, Timeout: 2 * time.Second,
+		Name: "payments", Policy: brama.Policy{Adaptive: brama.On}, Timeout: 2 * time.Second,
 	})
 	fmt.Println(brama.Execute(ctx, payments, func(context.Context) (string, error) { return "charged", nil }))
 }

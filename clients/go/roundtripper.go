@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"brama.example/brama.git/clients/go/internal/base"
-	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
 // Transport is an [http.RoundTripper] that guards each request. The caller gets each response,
@@ -28,7 +27,8 @@ type Transport struct {
 	// Base makes the requests. The default is [http.DefaultTransport].
 	Base http.RoundTripper
 	// IsFailure chooses the failed responses. The default is 429 and all statuses from 500. For an
-	// adaptive circuit, it is also a 403 with Retry-After.
+	// adaptive circuit, it is also a 403 with Retry-After. Another 4xx fails if the policy has a
+	// number for its class. Otherwise it is a success whose status the cluster learns.
 	IsFailure func(*http.Response) bool
 }
 
@@ -68,17 +68,11 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 // follow ends the call with the head of the response, or leaves that to the body.
 func (t *Transport) follow(call *Call, response *http.Response) {
 	hasBody := response.Body != nil && response.Body != http.NoBody && response.StatusCode != http.StatusSwitchingProtocols
-	isFailure, isLimited, cancel := t.isFailure(response), call.limit != nil, func() {}
+	isLimited, cancel := call.limit != nil, func() {}
 	if hasBody && isLimited {
 		cancel, call.limit.cancel = call.limit.cancel, cancel
 	}
-	switch {
-	case isFailure:
-		call.end(call.classify(&Failure{Err: &StatusError{response.StatusCode}, RetryAfter: outcome.RetryAfter(response.Header)}, response))
-	case t.IsFailure == nil && outcome.IsQuotaRefusal(response) && call.circuit.gate.ReportsLoad():
-		// Only the facts have the time, so that HonorRetryAfter does not act on it.
-		call.end(call.classify(&Failure{Err: &StatusError{response.StatusCode}}, response))
-	case !hasBody || strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream"):
+	if call.judge(response, t.IsFailure); !hasBody || strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") {
 		call.Done(nil)
 	}
 	if hasBody && (isLimited || call.circuit != nil) {
@@ -111,11 +105,4 @@ func (t *Transport) base() http.RoundTripper {
 		return http.DefaultTransport
 	}
 	return t.Base
-}
-
-func (t *Transport) isFailure(response *http.Response) bool {
-	if t.IsFailure != nil {
-		return t.IsFailure(response)
-	}
-	return response.StatusCode == http.StatusTooManyRequests || response.StatusCode >= 500
 }

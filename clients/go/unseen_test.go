@@ -26,8 +26,10 @@ func warningsFor(t *testing.T, warn Switch, results ...any) int {
 		_, err := Execute(background, circuit, func(context.Context) (any, error) { return result, nil })
 		must(t, err)
 	}
-	equal(t, status(t, circuit).Totals, Totals{Successes: 2 * uint64(len(results))})
-	return strings.Count(log.String(), "counts as a success")
+	totals := status(t, circuit).Totals
+	equal(t, totals.Successes+totals.Ignored, 2*uint64(len(results)))
+	equal(t, totals.Ignored > 0, strings.Contains(log.String(), "returns a query"))
+	return strings.Count(log.String(), "a guarded call returns")
 }
 
 func TestEachTypeOfAStreamCausesOneWarning(t *testing.T) {
@@ -39,20 +41,9 @@ func TestEachTypeOfAStreamCausesOneWarning(t *testing.T) {
 	equal(t, warningsFor(t, On, &chatStream{}), 1)
 }
 
-type (
-	restyResponse struct{ RawResponse *http.Response }
-	delivery      struct{ StatusCode int }
-	selectQuery   struct{}
-)
+type selectQuery struct{}
 
 func (*selectQuery) Scan(context.Context, ...any) error { return nil }
-
-func TestOnlyAResponseWithAServerErrorCausesAWarning(t *testing.T) {
-	missing, down := &http.Response{StatusCode: 404}, &http.Response{StatusCode: 503}
-	equal(t, warningsFor(t, 0, missing, down, &restyResponse{missing}, &restyResponse{down}), 2)
-	equal(t, warningsFor(t, 0, missing, (*http.Response)(nil), &restyResponse{}, (*restyResponse)(nil), &delivery{503}), 0)
-	equal(t, warningsFor(t, Off, down), 0)
-}
 
 func TestALazyQueryCausesAWarning(t *testing.T) {
 	equal(t, warningsFor(t, 0, &sql.Row{}, &selectQuery{}), 2)

@@ -34,9 +34,8 @@ func main() {
 		log.Fatal(err)
 	}
 	payments := client.MustCircuit(brama.Settings{
-		Name:             "payments",
-		Policy:           brama.Policy{MaxAttempts: 3},
-		FollowDeployment: true,
+		Name:   "payments",
+		Policy: brama.Policy{MaxAttempts: 3},
 	})
 	if err := payments.Register(context.Background()); err != nil {
 		log.Fatal(err)

@@ -67,7 +67,8 @@ func newWaitLimits(ctx context.Context, timeout, longest time.Duration, now base
 // or is that of ctx.
 func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) error {
 	now, stalls := base.Now(), g.env.Stalls
-	t.askedAt, t.AdmittedAt, t.stalled, t.successes = now, now, stalls.Before(now), g.allSuccesses.Load()
+	t.askedAt, t.AdmittedAt, t.stalled = now, now, stalls.Before(now)
+	g.markSuccesses(t)
 	// After a pause of the process, the cached results can be out of date. An update renews them.
 	if stalls.LatestPause() != g.lastPause.Load() {
 		g.update(func(base.Instant) {})
@@ -99,6 +100,8 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 		g.start(ctx, t, g.quiet, outer, timeout)
 		return nil
 	}
+	g.waiters.Add(1)
+	defer g.waiters.Add(-1)
 	for hasAwaitedProbe := false; ; {
 		if g.env.Cluster.IsUnreachable() {
 			call.waitLimits = waitLimits{}
@@ -133,7 +136,8 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 			// The call is decided again, and can need a permit of its own.
 			call.awaitsProbe, call.permit = false, min(waitUntil, now.Add(g.env.Settings.AcquireTimeout))
 		}
-		t.AdmittedAt, t.stalled, t.successes = now, stalls.Before(now), g.allSuccesses.Load()
+		t.AdmittedAt, t.stalled = now, stalls.Before(now)
+		g.markSuccesses(t)
 	}
 }
 

@@ -37,10 +37,21 @@ type Gate struct {
 	// How inner calls find their outer call without a context, and how many of them may fail.
 	goroutines markedGoroutines
 	terms      atomic.Pointer[sharingTerms]
+	// The goroutines that can be waiting for a change.
+	waiters atomic.Int32
+	// The client has given up the gate, which gets no more views.
+	forgotten atomic.Bool
+	// A copy of registration.IsAdaptive that can be read without the lock.
+	declaresAdaptive atomic.Bool
 
 	mu sync.Mutex
 	// The calls that have succeeded in this process. Reading it needs no lock.
 	allSuccesses atomic.Uint64
+	// Those of them whose response had a status from 400 to 499.
+	allClientErrors atomic.Uint64
+	hangs           outcome.HangRule
+	// The probes in a row that have returned a query which has not run.
+	unrunProbes int
 	// The grant that all calls of this generation get, except probes.
 	current *grant
 	// quiet equals current while a success only needs to raise successes. Otherwise it is nil.
@@ -165,6 +176,7 @@ func NewGate(env *Environment, circuit base.Name, declared Registration, onChang
 		g.offlineAt = base.Now().Add(env.Settings.UnreachableAfter)
 	}
 	g.terms.Store(&sharingTerms{gate: g})
+	g.declaresAdaptive.Store(declared.IsAdaptive)
 	return g
 }
 
@@ -172,6 +184,16 @@ func (g *Gate) Name() base.Name { return g.name }
 
 // ReportsLoad reports whether the node asks for the load. It needs no lock.
 func (g *Gate) ReportsLoad() bool { return g.load.isCounted() }
+
+// MayBeAdaptive reports whether the view or the program says so. It needs no lock.
+func (g *Gate) MayBeAdaptive() bool { return g.ReportsLoad() || g.declaresAdaptive.Load() }
+
+// CountsClass reports whether a user's rule counts the failures of a class.
+func (g *Gate) CountsClass(class string) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.view.hasOwnRule(class) && !g.view.ignores(class)
+}
 
 // CurrentState is the state by which the gate decides now.
 func (g *Gate) CurrentState() base.State {

@@ -130,7 +130,7 @@ func (l *load) end(t *Ticket, o *outcome.Outcome) {
 			l.rounding = rand.Float64()
 		}
 	}
-	if o.Kind == outcome.Succeeded {
+	if o.Kind == outcome.Succeeded && t.ClientError == 0 {
 		// Without a known timeout, timedOut is the guess. Any longer success disproves it, so each
 		// one is measured.
 		guesses := l.timedOut > 0 && l.timeoutMs.Load() == 0

@@ -127,9 +127,23 @@ func (g *Gate) refreshBreaker(now base.Instant) {
 	g.breaker.advance(now)
 }
 
+// hasAdaptiveBreaker reports whether the offline breaker of an adaptive circuit decides.
+func (g *Gate) hasAdaptiveBreaker() bool {
+	if g.view.missing() {
+		return g.breaker != nil && g.registration.IsAdaptive
+	}
+	return g.breaker != nil && g.report.Load
+}
+
+// excusesOffline reports whether o is a wrong request that the offline breaker does not count,
+// because the adaptive policy would not.
+func (g *Gate) excusesOffline(o *outcome.Outcome) bool {
+	return o.Kind == outcome.Failed && g.hasAdaptiveBreaker() && !g.view.hasOwnRule(o.Class) && o.IsWrongRequest()
+}
+
 // endLocalProbe closes the breaker after a successful probe, and opens it again after a failed one.
-func (g *Gate) endLocalProbe(o *outcome.Outcome, now base.Instant) {
-	if o.Kind == outcome.Failed {
+func (g *Gate) endLocalProbe(o *outcome.Outcome, isExcused bool, now base.Instant) {
+	if o.Kind == outcome.Failed && !isExcused {
 		until := now.Add(g.view.offline.Open)
 		if g.breaker.inherited {
 			until = g.own.retryAt(&g.view.offline, now)

@@ -11,8 +11,9 @@ import (
 // docs/internals/mechanisms.md.
 
 const (
-	MaxItems   = 128
-	MaxClasses = 16
+	MaxItems    = 128
+	MaxClasses  = 16
+	maxStatuses = 16
 	// A longer order is not sent: the node can do without.
 	maxRuns = 256
 	// The node's limit for each count of an item. A busy process reaches it in a long outage.
@@ -148,6 +149,8 @@ type item struct {
 	facts       outcome.FactEntries
 	// The rule that counts the item's failures, as in run.
 	rule string
+	// The successes whose responses had a status from 400 to 499, by that status.
+	clientErrors map[int]uint64
 	// No further outcome belongs into the item.
 	complete bool
 }
@@ -161,6 +164,16 @@ func (i *item) count(o *outcome.Outcome, count uint64, withOrder bool) {
 		i.results.count(o, count, withOrder)
 	}
 	i.hasSlow = i.hasSlow || o.WasSlow || o.Kind == outcome.Slow
+}
+
+// countClientErrors leaves out a new status if the item has no room.
+func (i *item) countClientErrors(status int, count uint64) {
+	if len(i.clientErrors) < maxStatuses || i.clientErrors[status] > 0 {
+		if i.clientErrors == nil {
+			i.clientErrors = map[int]uint64{}
+		}
+		i.clientErrors[status] += count
+	}
 }
 
 // shorten saves the memory of a long text, once the item gets no more outcomes.
@@ -177,7 +190,7 @@ func (i *item) encode(circuit base.Name, report *base.Reporting, period *item) *
 	encoded := &base.ReportItem{
 		Name: circuit, CallResults: i.calls.encode(calls), PermitID: i.permit,
 		Reason: i.lastFailure.Text(), RetryAfterMs: i.lastFailure.RetryAfter.Milliseconds(),
-		Facts: i.facts.Encode(i.results.classes),
+		Facts: i.facts.Encode(i.results.classes), ClientErrors: i.clientErrors,
 	}
 	if i.generation != noGeneration {
 		encoded.Generation = &i.generation
@@ -237,6 +250,9 @@ func (w *outcomes) expire(before base.Instant) {
 		w.old.calls.merge(&i.calls)
 		w.old.results.merge(&i.results)
 		w.old.facts.AddAll(i.facts, i.results.classes)
+		for status, count := range i.clientErrors {
+			w.old.countClientErrors(status, count)
+		}
 		w.old.hasSlow = w.old.hasSlow || i.hasSlow
 		if i.results.Failures > 0 {
 			w.old.lastFailure = i.lastFailure
@@ -298,7 +314,10 @@ func (w *outcomes) takeOld() (items []item) {
 		if old.results.Failures == 0 {
 			part.calls.classes, part.results.classes, part.facts = old.calls.classes, old.results.classes, old.facts
 		}
-		old.calls.classes, old.results.classes, old.facts = nil, nil, nil
+		if old.results.Successes == 0 {
+			part.clientErrors = old.clientErrors
+		}
+		old.calls.classes, old.results.classes, old.facts, old.clientErrors = nil, nil, nil, nil
 		if old.calls.Total() == 0 {
 			*old = item{}
 		}

@@ -37,6 +37,8 @@ func (g *Gate) WaitReady(ctx, life context.Context) error {
 	if err := ctx.Err(); err != nil || g.fast.Load() != nil {
 		return err
 	}
+	g.waiters.Add(1)
+	defer g.waiters.Add(-1)
 	for {
 		pause, changed := g.nextLook()
 		if pause == 0 {

@@ -22,6 +22,9 @@ const rateReportGap = 100 * time.Millisecond
 func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	var now base.Instant
 	var stalled time.Duration
+	if o.MayHaveHung || o.IsUnrun {
+		o = g.reviewIgnored(t, o)
+	}
 	// Only calls that can become slow and timeouts need the clock here.
 	if t.timer.serial != 0 || o.Class == outcome.ClassTimeout {
 		now = base.Now()
@@ -41,7 +44,7 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if o.Kind == outcome.Succeeded {
-		g.allSuccesses.Add(1)
+		g.noteSuccess(t)
 	}
 	if t.cohort != nil {
 		g.load.end(t, &o)
@@ -72,14 +75,14 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 		draw = rand.Float64()
 	}
 	// The first fast path.
-	if t.grant == g.quiet && o.Kind == outcome.Succeeded && !o.WasSlow && draw >= g.share && g.successes < g.room {
+	if t.grant == g.quiet && o.Kind == outcome.Succeeded && t.ClientError == 0 && !o.WasSlow && draw >= g.share && g.successes < g.room {
 		if g.successes++; g.successes == 1 {
 			g.successesSince = base.Now()
 		}
 		return outcome.Succeeded
 	}
 	// The second fast path.
-	if g.extendStreak(t.grant, &o, draw) {
+	if t.ClientError == 0 && g.extendStreak(t.grant, &o, draw) {
 		return o.Kind
 	}
 
@@ -102,7 +105,7 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 		}
 	// This leaves out a slow probe with a permit, which was reported when it became slow.
 	case !o.WasSlow || t.permit == "":
-		counted = g.countResult(t.grant, &o, draw, now)
+		counted = g.countResult(t, &o, draw, now)
 	}
 	if g.refresh(now); o.Kind == outcome.Failed && counted != nil {
 		g.beginStreak(t.grant, counted, &o)
@@ -120,10 +123,15 @@ func (g *Gate) shareOf(k outcome.Kind) float64 {
 
 // countResult counts a success or a failure. draw, from 0 to 1, decides whether it is sampled. The
 // result is its item, or nil for a probe and for a call of an earlier generation or epoch.
-func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now base.Instant) *item {
+func (g *Gate) countResult(t *Ticket, o *outcome.Outcome, draw float64, now base.Instant) *item {
+	granted := t.grant
+	g.unrunProbes = 0
 	report, isFailure := &g.report, o.Kind == outcome.Failed
 	sampled := report.Share == nil || draw < g.shareOf(o.Kind) || granted.permit != ""
 	i := g.record(granted, o, 1, now)
+	if !isFailure && t.ClientError != 0 {
+		i.countClientErrors(t.ClientError, 1)
+	}
 	if sampled {
 		i.sampled.add(o.Kind, 1)
 	}
@@ -132,15 +140,16 @@ func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now
 		i.complete = true
 		g.hurry(Urgent)
 	}
-	if isFailure {
+	isExcused := g.excusesOffline(o)
+	if isFailure && !isExcused {
 		g.own.add(1, true, &g.view.offline, now)
-	} else {
+	} else if !isFailure {
 		g.own = ownBreaker{}
 	}
 	b := g.breaker
 	// If another probe has replaced this one, its success still counts, but not its failure.
-	if b.owns(granted) && (b.probe == granted || !isFailure) {
-		g.endLocalProbe(o, now)
+	if b.owns(granted) && (b.probe == granted || !isFailure || isExcused) {
+		g.endLocalProbe(o, isExcused, now)
 		return nil
 	}
 	if !g.isOrdinary(granted) {
@@ -152,7 +161,9 @@ func (g *Gate) countResult(granted *grant, o *outcome.Outcome, draw float64, now
 	} else if sampled && report.Share != nil {
 		g.hurry(Early)
 	}
-	if isFailure {
+	if isExcused {
+		return i
+	} else if isFailure {
 		g.reportNextSuccess = g.reportNextSuccess || (report.Failures && report.Share == nil)
 		g.extendRun(i, o, sampled, now)
 	} else {

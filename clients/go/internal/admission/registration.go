@@ -19,18 +19,24 @@ type Registration struct {
 	// Policy is the message Policy of types.proto, or nil if the program has declared none.
 	Policy   json.RawMessage
 	Metadata map[string]string
-	// Follows says that the policy follows the deployment.
-	Follows bool
+	// The policy follows the deployment: by the program's choice, or else if the node agrees.
+	Follows, FollowsByDefault bool
+	IsAdaptive                bool
 	// These decide while the circuit is missing. OfflineRules lays the policy over the defaults.
 	Classes      map[string]base.ClassRule
 	OfflineRules func(defaults OfflineRules) OfflineRules
 }
 
+func (r *Registration) mayFollow() bool { return r.Follows || r.FollowsByDefault }
+
 // Declare replaces the registration. It takes the lock.
 func (g *Gate) Declare(declared Registration) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if declared.Follows && !g.registration.Follows && !g.env.Alone.Load() {
+	g.declaresAdaptive.Store(declared.IsAdaptive)
+	begins := (declared.Follows && !g.registration.Follows) || (declared.mayFollow() && !g.registration.mayFollow())
+	if begins && !g.env.Alone.Load() {
+		g.hasFollowed = false
 		g.env.Requester.Register(g)
 	}
 	if g.registration = declared; g.view.missing() {
@@ -61,7 +67,10 @@ func (g *Gate) Wanted() base.WantedCircuit {
 // registerMessage needs the lock held. The sender adds the age of the process.
 func (g *Gate) registerMessage() *base.CircuitRegistration {
 	r := &g.registration
-	return &base.CircuitRegistration{Policy: r.Policy, Metadata: r.Metadata, Follow: r.Follows && !g.hasFollowed}
+	return &base.CircuitRegistration{
+		Policy: r.Policy, Metadata: r.Metadata,
+		Follow: r.Follows && !g.hasFollowed, FollowByDefault: r.FollowsByDefault && !g.hasFollowed,
+	}
 }
 
 // OnRegistered runs after the answer to a registration, and after the views in it.
@@ -99,7 +108,8 @@ func (g *Gate) TakeNote(kind string) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	// Only the first registration follows the deployment, so "kept" for a later one would mislead.
-	if slices.Contains(g.noted, kind) || (kind == "kept" && g.registration.Follows) {
+	isLater := g.registration.Follows || (g.registration.FollowsByDefault && g.hasFollowed)
+	if slices.Contains(g.noted, kind) || (kind == "kept" && isLater) {
 		return false
 	}
 	g.noted = append(g.noted, kind)
@@ -111,7 +121,7 @@ func (g *Gate) TakeNote(kind string) bool {
 func (g *Gate) followAfterRemoval() {
 	if g.view.missing() {
 		g.hasFollowed = false
-	} else if g.wasMissing && g.registration.Follows && !g.hasFollowed {
+	} else if g.wasMissing && g.registration.mayFollow() && !g.hasFollowed {
 		g.env.Requester.Register(g)
 	}
 	g.wasMissing = g.view.missing()

@@ -42,6 +42,16 @@ func (g *Gate) NoteUnanswered(t *Ticket) {
 	}
 }
 
+// isBlamed reports whether this is the grant of a probe whose cancellation follows the rejection of
+// a sibling. It needs the lock.
+func (g *grant) isBlamed(now base.Instant) bool {
+	if g.period == nil {
+		return false
+	}
+	probe, cancelledAt := g.period.find(g), cmp.Or(base.Instant(g.cancellation.at.Load()), now)
+	return probe != nil && probe.hasRejectedSibling && !probe.hasAwaitedProbe && cancelledAt.Since(probe.rejectedAt) <= blameWindow
+}
+
 // startProbe watches for the cancellation of a new probe, and makes it a trial if one is due.
 func (g *Gate) startProbe(ctx context.Context, granted *grant, hasAwaitedProbe bool) {
 	c := &granted.cancellation
@@ -60,13 +70,13 @@ func (g *Gate) endProbe(granted *grant, o *outcome.Outcome) {
 	if o.Kind <= outcome.Failed && !o.Cancelled {
 		g.lateRounds = 0
 	}
-	switch cancelledAt := cmp.Or(base.Instant(granted.cancellation.at.Load()), base.Now()); {
+	switch {
 	case probe == nil:
 	case probe.isTrial && o.Kind == outcome.Succeeded:
 		probes.siblingsWait = true
 	// These probes are no evidence.
 	case !o.Cancelled || !probe.hasRejectedSibling || probe.hasAwaitedProbe:
-	case cancelledAt.Since(probe.rejectedAt) <= blameWindow:
+	case granted.isBlamed(base.Now()):
 		probes.siblingsWait = true
 	case !probe.isRoundCounted && g.state != base.StateClosed:
 		g.lateRounds++

@@ -33,7 +33,8 @@ func (g *Gate) beginStreak(granted *grant, i *item, o *outcome.Outcome) {
 	// A streak asks for no report, so it may count an awaited success only if the failure has
 	// asked.
 	waits := g.reportNextSuccess && !g.report.Failures
-	if g.steady && granted == g.current && !o.WasSlow && !i.complete && !waits && g.view.offline.Rate == 0 {
+	// A streak takes all failures of one class alike, but only some of them can be wrong requests.
+	if g.steady && !g.hasAdaptiveBreaker() && granted == g.current && !o.WasSlow && !i.complete && !waits && g.view.offline.Rate == 0 {
 		rule := g.view.ruleOf(o.Class)
 		g.streak, g.quiet = streak{granted, i, o.Class, rule, g.limitOf(rule), min(g.room, maxStreak)}, nil
 	}

@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"slices"
 	"time"
 
 	"brama.example/brama.git/clients/go/internal/base"
@@ -90,6 +91,20 @@ func (g *Gate) SetOfflineAt(at base.Instant) {
 func (g *Gate) Attach(search NodeSearch, offlineAt base.Instant) {
 	g.update(func(base.Instant) { g.offlineAt, g.search = offlineAt, search })
 }
+
+// Forget gives the gate up, unless a call waits for it or needs its state. The gate still counts the
+// calls that end later, and its owner must have them reported.
+func (g *Gate) Forget() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	isIdle := g.waiters.Load() == 0 && !g.acquiring && g.permit == nil && g.load.running(base.Now()) == 0 &&
+		!slices.ContainsFunc(g.probes.pending, func(probe ownProbe) bool { return probe.isRunning() })
+	g.forgotten.Store(isIdle)
+	return isIdle
+}
+
+// IsForgotten needs no lock.
+func (g *Gate) IsForgotten() bool { return g.forgotten.Load() }
 
 // OnPolled says that a request has brought the current view, which ends the wait after a pause.
 func (g *Gate) OnPolled() { g.update(func(base.Instant) { g.staleUntil = 0 }) }

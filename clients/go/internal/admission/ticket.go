@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"brama.example/brama.git/clients/go/internal/base"
+	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
 // This file has what a Gate remembers about an admitted call until its end. The circuit can change
@@ -17,6 +18,9 @@ const (
 	leastLostTime = 10 * time.Millisecond
 	// The divisors for a tenth and a half of the call's whole time: see hasLostTime.
 	waitPart, stallPart = 10, 2
+	// A program that only returns queries must not keep its circuit half-open for ever. So this
+	// probe in a row with such an end is a success.
+	maxUnrunProbes = 3
 )
 
 // A Ticket stands for one admitted call.
@@ -35,6 +39,11 @@ type Ticket struct {
 	stalled time.Duration
 	// How many calls of the circuit had succeeded in this process at AdmittedAt.
 	successes uint64
+	// How many of those had a status from 400 to 499.
+	clientErrors uint64
+	// ClientError is the status of the call's response, if that is a 4xx which counts as a success.
+	ClientError int
+	Deliveries  outcome.Deliveries
 }
 
 // Context is the context for the work of the call. parent is the one that Admit has got.
@@ -56,6 +65,46 @@ func (t *Ticket) MarkGoroutine() (unmark func()) { return t.outer.markGoroutine(
 
 // SawSuccess reports whether another call has succeeded since the admission of t. It needs no lock.
 func (g *Gate) SawSuccess(t *Ticket) bool { return g.allSuccesses.Load() > t.successes }
+
+// markSuccesses lets the end of the call tell whether another one has succeeded meanwhile.
+func (g *Gate) markSuccesses(t *Ticket) {
+	t.successes, t.clientErrors = g.allSuccesses.Load(), g.allClientErrors.Load()
+}
+
+// noteSuccess needs the lock. A call within one tick of the stalls is too short to need the clock.
+func (g *Gate) noteSuccess(t *Ticket) {
+	g.allSuccesses.Add(1)
+	if t.ClientError != 0 {
+		g.allClientErrors.Add(1)
+	} else if tick := g.env.Stalls.LastTick(); tick != 0 && tick <= t.AdmittedAt {
+		g.hangs.NoteSuccess(0, t.AdmittedAt)
+	} else {
+		now := base.Now()
+		g.hangs.NoteSuccess(now.Since(t.AdmittedAt), now)
+	}
+}
+
+// reviewIgnored returns what counts in place of a call that was cancelled, or whose query has not
+// run. It takes the lock.
+func (g *Gate) reviewIgnored(t *Ticket, o outcome.Outcome) outcome.Outcome {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := base.Now()
+	if o.IsUnrun {
+		if t.IsProbe() || g.view.rejection.Down {
+			if g.unrunProbes++; g.unrunProbes >= maxUnrunProbes {
+				return outcome.Outcome{Kind: outcome.Succeeded}
+			}
+		}
+		return o
+	}
+	sawSuccess := g.allSuccesses.Load()-g.allClientErrors.Load() > t.successes-min(t.clientErrors, t.successes)
+	isClosed := g.env.Alone.Load() && !g.env.Settings.Standalone
+	if sawSuccess || isClosed || t.isBlamed(now) || !g.hangs.Counts(t.AdmittedAt, t.Deliveries, now) {
+		return o
+	}
+	return outcome.Abandoned(now.Since(t.AdmittedAt))
+}
 
 // hasLostTime reports whether the wait and the stalls can be why the call has timed out.
 func (t *Ticket) hasLostTime(now base.Instant, stalled time.Duration) bool {

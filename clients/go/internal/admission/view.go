@@ -113,6 +113,12 @@ func (v *view) ruleOf(class string) string {
 	return ""
 }
 
+// hasOwnRule reports whether a user has set a rule for the class or its range.
+func (v *view) hasOwnRule(class string) bool {
+	rule, exists := v.classes[v.ruleOf(class)]
+	return exists && !rule.Implied
+}
+
 func (v *view) ignores(class string) bool { return v.classes[v.ruleOf(class)].Ignored }
 
 // rampShare is the share of calls that the ramp admits now.

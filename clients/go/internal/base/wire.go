@@ -85,11 +85,15 @@ type WantedCircuit struct {
 }
 
 type CircuitRegistration struct {
-	Policy     json.RawMessage   `json:"policy,omitempty"`
-	Metadata   map[string]string `json:"metadata,omitempty"`
-	Follow     bool              `json:"follow,omitempty"`
-	ProcessAge Millis            `json:"process_age_ms,omitempty"`
+	Policy          json.RawMessage   `json:"policy,omitempty"`
+	Metadata        map[string]string `json:"metadata,omitempty"`
+	Follow          bool              `json:"follow,omitempty"`
+	FollowByDefault bool              `json:"follow_by_default,omitempty"`
+	ProcessAge      Millis            `json:"process_age_ms,omitempty"`
 }
+
+// Follows reports whether the registration asks to follow the deployment. r can be nil.
+func (r *CircuitRegistration) Follows() bool { return r != nil && (r.Follow || r.FollowByDefault) }
 
 type PolicyNote struct {
 	Name Name   `json:"name"`
@@ -118,6 +122,7 @@ type ReportItem struct {
 	Consecutive  *Summary       `json:"consecutive,omitempty"`
 	Load         *StatedLoad    `json:"load,omitempty"`
 	Facts        []FailureFacts `json:"facts,omitempty"`
+	ClientErrors map[int]uint64 `json:"client_errors,omitempty"`
 	Offline      *OfflineAges   `json:"offline,omitempty"`
 }
 
@@ -294,7 +299,9 @@ type Suspension struct {
 }
 
 type ClassRule struct {
-	Ignored   bool   `json:"ignored"`
+	Ignored bool `json:"ignored"`
+	// The node has added the rule, and no user.
+	Implied   bool   `json:"implied"`
 	HoldAfter uint32 `json:"hold_after"`
 }
 

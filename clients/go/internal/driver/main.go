@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"log"
+	"net/http"
 	"os"
 	"slices"
 	"sync"
@@ -44,8 +45,8 @@ type command struct {
 	Policy             policy
 	Standalone, Nested bool
 	Inside             bool
-	Count              int
-	FollowDeployment   bool              `json:"follow_deployment"`
+	Count, Status      int
+	FollowDeployment   *bool             `json:"follow_deployment"`
 	DropLimit          millis            `json:"drop_limit_ms"`
 	Takes              millis            `json:"takes_ms"`
 	OnUnreachable      brama.Unreachable `json:"on_unreachable"`
@@ -56,8 +57,10 @@ type command struct {
 	Timeout            millis            `json:"timeout_ms"`
 }
 
+// An openCall is guarded work that waits for the command with its end.
 type openCall struct {
-	brama.Call
+	end    chan<- *command
+	ended  <-chan error
 	cancel context.CancelFunc
 }
 
@@ -98,14 +101,17 @@ func main() {
 func (d *driver) run(ctx context.Context, c *command) (result answer, err error) {
 	result, circuit := answer{}, d.circuits[c.Name]
 	if circuit == nil && c.Name.Identifier != "" && c.Op != "register" {
-		if circuit, err = d.client.Circuit(brama.Settings{Name: c.Name.Identifier, Scope: c.Name.Scope}); err != nil {
+		if circuit, err = d.client.Circuit(brama.Settings{Name: c.Name.Identifier, Scope: c.Name.Scope, IsExcluded: isExcluded}); err != nil {
 			return nil, err
 		}
 		d.circuits[c.Name] = circuit
 	}
 	switch c.Op {
 	case "features":
-		result["features"] = []string{"http", "standalone", "never_fails", "ages_outcomes", "causes", "fan_out", "inside"}
+		result["features"] = []string{
+			"http", "standalone", "never_fails", "ages_outcomes", "causes", "fan_out", "inside",
+			"responses", "abandoned", "default_follow", "wrong_requests",
+		}
 	case "create":
 		d.client, err = brama.NewClient(brama.Config{
 			Standalone: c.Standalone, OnUnreachable: c.OnUnreachable, Timeout: 30 * time.Second,
@@ -181,12 +187,12 @@ func (d *driver) run(ctx context.Context, c *command) (result answer, err error)
 }
 
 func (d *driver) register(ctx context.Context, c *command) error {
-	p, isKnown := c.Policy, d.circuits[c.Name] != nil
-	circuit, err := d.client.Circuit(brama.Settings{Name: c.Name.Identifier, Scope: c.Name.Scope, Policy: brama.Policy{
+	p, follows, isKnown := c.Policy, c.FollowDeployment, d.circuits[c.Name] != nil
+	circuit, err := d.client.Circuit(brama.Settings{Name: c.Name.Identifier, Scope: c.Name.Scope, IsExcluded: isExcluded, Policy: brama.Policy{
 		MaxAttempts: p.MaxAttempts, Expiry: p.Expiry.duration(), FailureRateThreshold: p.FailureRateThreshold,
 		InitialExpiry: p.InitialExpiry.duration(), MaxExpiry: p.MaxExpiry.duration(), HalfOpenSuccesses: p.HalfOpenSuccesses,
 		Adaptive: map[bool]brama.Switch{true: brama.On}[p.Adaptive],
-	}, FollowDeployment: c.FollowDeployment})
+	}, FollowDeployment: follows != nil && *follows, KeepPolicy: follows != nil && !*follows})
 	if err != nil {
 		return err
 	}
@@ -278,10 +284,20 @@ func work(ctx context.Context, letter rune, c *command) error {
 
 func (d *driver) begin(ctx context.Context, circuit *brama.Circuit, id string) (answer, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	call, err := circuit.Allow(ctx)
-	if err == nil {
-		d.calls[id] = &openCall{call, cancel}
+	admitted, end, ended := make(chan struct{}), make(chan *command), make(chan error)
+	go func() {
+		_, err := brama.Execute(ctx, circuit, func(context.Context) (*http.Response, error) {
+			close(admitted)
+			return resultOf(<-end)
+		})
+		ended <- err
+	}()
+	var err error
+	select {
+	case <-admitted:
+		d.calls[id] = &openCall{end, ended, cancel}
 		return answer{"admitted": true}, nil
+	case err = <-ended:
 	}
 	cancel()
 	var rejection *brama.RejectedError
@@ -299,15 +315,32 @@ func (d *driver) end(c *command) {
 	call := d.calls[c.Call]
 	delete(d.calls, c.Call)
 	defer call.cancel()
+	if c.Outcome == "cancelled" {
+		call.cancel()
+	}
+	call.end <- c
+	<-call.ended
+}
+
+// resultOf is what the work of an open call returns.
+func resultOf(c *command) (*http.Response, error) {
 	switch c.Outcome {
 	case "success":
-		call.Done(nil)
+		return nil, nil
+	case "response":
+		return &http.Response{StatusCode: c.Status}, nil
 	case "failure":
-		call.Done(&brama.Failure{Reason: c.Reason, Class: c.Class, RetryAfter: c.RetryAfter.duration()})
+		failure := &brama.Failure{Reason: c.Reason, Class: c.Class, RetryAfter: c.RetryAfter.duration()}
+		if c.Status != 0 {
+			failure.Err = &brama.StatusError{Code: c.Status}
+		}
+		return nil, failure
 	case "cancelled":
-		call.cancel()
-		call.Done(errors.New("the connection was closed"))
-	default:
-		call.Ignore()
+		return nil, errors.New("the connection was closed")
 	}
+	return nil, errExcluded
 }
+
+var errExcluded = errors.New("the call says nothing")
+
+func isExcluded(err error) bool { return err == errExcluded }

@@ -54,6 +54,7 @@ type findings struct {
 	hasBody bool
 	// The response that a Transport counts as a failure.
 	ofTransport *http.Response
+	needsFacts  bool
 	// The search for the facts has run, and has found these refusals and the chain for the reason.
 	isSearched bool
 	refusals   refusals

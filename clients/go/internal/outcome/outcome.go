@@ -29,6 +29,9 @@ type Outcome struct {
 	WasSlow bool
 	// The caller has cancelled the call, or its error is a rejection by its own circuit.
 	Cancelled, RejectedInside bool
+	// The call is ignored, unless its gate finds that it has hung, or that it must count although
+	// its query has not run.
+	MayHaveHung, IsUnrun bool
 	// How long a failure with facts has run. It is 0 without report.load.
 	DurationMs uint32
 }

@@ -2,6 +2,7 @@ package outcome
 
 import (
 	"log/slog"
+	"net/http"
 	"reflect"
 	"sync"
 	"sync/atomic"
@@ -15,7 +16,7 @@ const (
 	unseenKinds = 1<<reflect.Pointer | 1<<reflect.Func | 1<<reflect.Chan
 )
 
-// Unseen warns of results that can hide a failure from the client. It knows the types that guarded
+// Unseen examines results that can hide a failure from the client. It knows the types that guarded
 // calls have returned, and so at most those of the program.
 type Unseen struct {
 	log      *base.Log
@@ -35,6 +36,8 @@ type resultType struct {
 	of      reflect.Type
 	warning string
 	applies func(result any) bool
+	// response is nil unless the type is a response.
+	response func(result any) *http.Response
 	// canWarn is false for a harmless type, and after the warning.
 	canWarn atomic.Bool
 }
@@ -44,6 +47,9 @@ func (u *Unseen) get(t reflect.Type) *resultType {
 	if !ok {
 		added := &resultType{of: t}
 		added.warning, added.applies = unseenWorkOf(t)
+		if added.applies == nil && t.Kind() == reflect.Pointer && t.Elem().Kind() == reflect.Struct {
+			added.response = responseReaderOf(t)
+		}
 		added.canWarn.Store(u.warns && added.applies != nil)
 		known, _ = u.types.LoadOrStore(t, added)
 	}
@@ -62,10 +68,10 @@ func (c *CheckedTypes) find(t reflect.Type) *resultType {
 	return nil
 }
 
-// IsHarmless reports whether the circuit knows that no result of this type causes a warning.
+// IsHarmless reports whether the circuit knows that each result of this type is a plain success.
 func (c *CheckedTypes) IsHarmless(t reflect.Type) bool {
 	known := c.find(t)
-	return known != nil && !known.canWarn.Load()
+	return known != nil && known.response == nil && known.warning != queryWarning && !known.canWarn.Load()
 }
 
 func (c *CheckedTypes) add(t *resultType) {
@@ -77,15 +83,21 @@ func (c *CheckedTypes) add(t *resultType) {
 	}
 }
 
-// Check warns once for each type that hides work. checked belongs to the circuit.
-func (u *Unseen) Check(circuit base.Name, checked *CheckedTypes, result any) {
+// Check returns the result as a response, or says that it is a query that has not run. It warns
+// once for each type that hides work. checked belongs to the circuit.
+func (u *Unseen) Check(circuit base.Name, checked *CheckedTypes, result any) (response *http.Response, isUnrun bool) {
 	t := checked.find(reflect.TypeOf(result))
 	if t == nil {
 		t = u.get(reflect.TypeOf(result))
 		checked.add(t)
 	}
-	if t.canWarn.Load() && t.applies(result) && t.canWarn.Swap(false) && u.warnings.Add(1) <= maxUnseenWarnings {
+	if t.response != nil {
+		return t.response(result), false
+	}
+	hidesWork := t.applies != nil && t.applies(result)
+	if hidesWork && t.canWarn.Swap(false) && u.warnings.Add(1) <= maxUnseenWarnings {
 		u.log.Write(slog.LevelWarn, t.warning+" BRAMA_WARN_UNSEEN=false turns this warning off",
 			"circuit", circuit.String(), "type", t.of.String())
 	}
+	return nil, hidesWork && t.warning == queryWarning
 }

@@ -2,7 +2,6 @@ package outcome
 
 import (
 	"context"
-	"net/http"
 	"reflect"
 	"strings"
 )
@@ -10,10 +9,8 @@ import (
 const (
 	streamWarning = "a guarded call returns a stream and counts as a success, however the stream ends. " +
 		"Read it inside the call, or use Allow and call Done at its end."
-	queryWarning = "a guarded call returns a query and counts as a success, however the query ends. " +
+	queryWarning = "a guarded call returns a query and is ignored, however the query ends. " +
 		"Run and scan it inside the call, and return its error."
-	responseWarning = "a guarded call returns a response with a status from 500 and counts as a success. " +
-		"Use brama.Transport, or return a brama.StatusError for it."
 )
 
 // unseenWorkOf returns the warning for a type of results, and the test of whether a value deserves
@@ -30,7 +27,7 @@ func unseenWorkOf(t reflect.Type) (warning string, applies func(result any) bool
 	case qualifiedName(t) == "gorm.DB":
 		return queryWarning, unfinishedGormTest(t.Elem())
 	}
-	return responseWarning, failedResponseTest(t.Elem())
+	return "", nil
 }
 
 // isStream gives MethodByName only constants, for the reason that addGetters states.
@@ -76,30 +73,6 @@ func unfinishedGormTest(t reflect.Type) func(any) bool {
 		return has(failure) || (!has(destination) && (has(model) || has(clauses)))
 	}
 }
-
-// failedResponseTest reads only fields, so it runs no code of the program.
-func failedResponseTest(t reflect.Type) func(any) bool {
-	if t == reflect.TypeFor[http.Response]() {
-		return func(result any) bool {
-			response, _ := result.(*http.Response)
-			return response != nil && isServerError(response.StatusCode)
-		}
-	}
-	path := statusPath(t)
-	if qualifiedName(t) == "fasthttp.Response" {
-		path = fieldPath(t, "Header", "statusCode")
-	}
-	// A record of the program, such as that of a webhook's delivery, can have a status, too.
-	if path == nil || !strings.Contains(strings.ToLower(plainTypeName(t)), "resp") {
-		return nil
-	}
-	return func(result any) bool {
-		status := fieldAt(result, path)
-		return status.CanInt() && isServerError(int(status.Int()))
-	}
-}
-
-func isServerError(status int) bool { return status >= 500 && isStatus(status) }
 
 // fieldPath returns nil if the type lacks one of the nested fields.
 func fieldPath(t reflect.Type, names ...string) (path []int) {

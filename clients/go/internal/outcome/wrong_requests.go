@@ -1,9 +1,58 @@
 package outcome
 
-import "slices"
+import (
+	"slices"
+	"strconv"
+)
 
-// This file is a copy of tests/conformance/wrong-requests.json. It decides only reasons: the
-// cluster decides what a failure means.
+// This file knows wrong requests, for reasons and for the offline breaker. Otherwise the cluster
+// decides what a failure means. The lists for databases copy tests/conformance/wrong-requests.json.
+
+var wrongRPCCodes = []string{"ABORTED", "ALREADY_EXISTS", "FAILED_PRECONDITION", "INVALID_ARGUMENT", "NOT_FOUND", "OUT_OF_RANGE"}
+
+// IsWrongRequest reports whether the dependency has answered, and has refused only this request.
+func (f *Failure) IsWrongRequest() bool {
+	switch {
+	case f.RetryAfter > 0:
+		return false
+	case f.Facts == nil:
+		// Facts that only repeat the class are left out.
+		return slices.Contains(wrongRPCCodes, f.Class) || (len(f.Class) == 3 && isWrongStatus(numberOfClass(f.Class)))
+	case f.Facts.members != nil:
+		return !slices.ContainsFunc(f.Facts.members, func(member chainFacts) bool { return !member.isWrongRequest() })
+	}
+	return f.Facts.isWrongRequest()
+}
+
+func numberOfClass(class string) int {
+	number, _ := strconv.Atoi(class) // Any other class gives 0.
+	return number
+}
+
+func isWrongStatus(status int) bool {
+	return status >= 400 && status < 500 && !slices.Contains([]int{401, 403, 408, 429}, status)
+}
+
+func (f chainFacts) isWrongRequest() bool {
+	if f.timeout || f.network || f.fatal || f.retry.isStated {
+		return false
+	} else if f.status != 0 {
+		return isWrongStatus(f.status)
+	}
+	return isWrongState(f.sqlstate) || wrongNumbersOf(f.types).has(f.number) ||
+		slices.ContainsFunc(f.codes[:], func(code string) bool { return slices.Contains(wrongRPCCodes, code) }) ||
+		slices.ContainsFunc(f.types.names(), func(name string) bool { return quotingTypes[name] || isSentinel(name) })
+}
+
+// isSentinel reports whether this is the name of one of sentinels, which all are wrong requests.
+func isSentinel(name string) bool {
+	for _, known := range sentinels {
+		if string(known.types) == name {
+			return true
+		}
+	}
+	return false
+}
 
 var (
 	// A SQLSTATE of two characters stands for its class.

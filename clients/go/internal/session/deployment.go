@@ -14,7 +14,7 @@ import (
 // Sync, so that the age is current.
 func setProcessAge(entries []base.WantedCircuit) {
 	for _, entry := range entries {
-		if entry.Register != nil && entry.Register.Follow {
+		if entry.Register.Follows() {
 			entry.Register.ProcessAge = base.Millis(max(base.ProcessAge().Milliseconds(), 0))
 		}
 	}
@@ -23,13 +23,6 @@ func setProcessAge(entries []base.WantedCircuit) {
 // takeNotes logs the notes in the answer to a Sync, whose request had these entries. It runs before
 // the gates get the views of that answer. No lock may be held.
 func (rt *Runtime) takeNotes(entries []base.WantedCircuit, notes []base.PolicyNote) {
-	for _, entry := range entries {
-		if entry.Register != nil && entry.Register.Follow {
-			if g := rt.findGate(entry.Name); g != nil {
-				g.OnFollowed()
-			}
-		}
-	}
 	for _, note := range notes {
 		level := slog.LevelWarn
 		// A newer process has set the policy. That is normal during a rollout, so it is no warning.
@@ -38,6 +31,13 @@ func (rt *Runtime) takeNotes(entries []base.WantedCircuit, notes []base.PolicyNo
 		}
 		if g := rt.findGate(note.Name); g != nil && g.TakeNote(note.Kind) {
 			rt.log.Write(level, base.Escaped(note.Text))
+		}
+	}
+	for _, entry := range entries {
+		if entry.Register.Follows() {
+			if g := rt.findGate(entry.Name); g != nil {
+				g.OnFollowed()
+			}
 		}
 	}
 }

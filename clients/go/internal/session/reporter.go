@@ -3,6 +3,8 @@ package session
 import (
 	"context"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -135,7 +137,14 @@ func (r *reporter) run(ctx context.Context) {
 			base.Sleep(ctx, wait, r.wake)
 		}
 	}
-	r.dropWaiting(r.runtime.allGates()...)
+	r.dropWaiting(append(r.runtime.allGates(), r.dueGates()...)...)
+}
+
+// dueGates include the forgotten ones that still have outcomes.
+func (r *reporter) dueGates() []*admission.Gate {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Collect(maps.Keys(r.due))
 }
 
 // Dropped is the number of outcomes that the client has given up.
@@ -196,7 +205,8 @@ func (r *reporter) step(ctx context.Context) time.Duration {
 		gates = append(gates, g)
 	}
 	if isRegular {
-		for _, g := range r.runtime.allGates() {
+		// A gate that was forgotten since the start of this step is only in r.due.
+		for _, g := range append(r.runtime.allGates(), r.dueGates()...) {
 			if due[g] == 0 {
 				gates = append(gates, g)
 			}

@@ -8,6 +8,7 @@ import (
 	"cmp"
 	"context"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -223,25 +224,68 @@ func (rt *Runtime) AddGate(circuit base.Name, declared admission.Registration, o
 	rt.gates[circuit] = g
 	rt.mu.Unlock()
 	if !rt.alone.Load() {
-		rt.connect(g)
+		rt.watch(g, base.Never)
+		rt.requester.Register(g)
 	}
 	return g
 }
 
-// connect needs adding held.
-func (rt *Runtime) connect(g *admission.Gate) {
-	if count := len(rt.watchers); count == 0 || !rt.watchers[count-1].add(g) {
-		w := &watcher{
-			runtime: rt, added: base.NewSignal(), route: rt.router.ForWatcher(),
-			offlineAt: base.Now().Add(rt.settings.UnreachableAfter),
-		}
-		w.search = newSearch(w)
-		w.add(g)
-		rt.watchers = append(rt.watchers, w)
-		rt.Spawn(w.run)
-		rt.Spawn(w.search.run)
+// RemoveGates ends the views of gates that are forgotten, and has their last outcomes reported.
+func (rt *Runtime) RemoveGates(gates []*admission.Gate) {
+	rt.adding.Lock()
+	defer rt.adding.Unlock()
+	for _, g := range gates {
+		// The reporter must have the gate before a flush can miss it in rt.gates.
+		rt.ReportForgotten(g)
+		rt.mu.Lock()
+		delete(rt.gates, g.Name())
+		rt.mu.Unlock()
 	}
-	rt.requester.Register(g)
+	if len(gates) == 0 || rt.alone.Load() {
+		return
+	}
+	// A watcher can only gain gates. So those that stay move to new watchers, which they fill.
+	var moved []*admission.Gate
+	offlineAt := base.Never
+	rt.watchers = slices.DeleteFunc(rt.watchers, func(w *watcher) bool {
+		watched, at, isRetired := w.retireUnlessFull()
+		if isRetired {
+			moved, offlineAt = append(moved, watched...), min(offlineAt, at)
+		}
+		return isRetired
+	})
+	for _, g := range slices.DeleteFunc(moved, (*admission.Gate).IsForgotten) {
+		rt.watch(g, offlineAt)
+	}
+}
+
+// ReportForgotten has the outcomes of a gate reported that no regular report finds.
+func (rt *Runtime) ReportForgotten(g *admission.Gate) {
+	if !rt.settings.Standalone {
+		rt.reporter.Hurry(g, admission.Regular)
+	}
+}
+
+// watch needs adding held. A new watcher is offline from offlineAt at the latest.
+func (rt *Runtime) watch(g *admission.Gate, offlineAt base.Instant) {
+	if count := len(rt.watchers); count > 0 && rt.watchers[count-1].add(g) {
+		return
+	}
+	life, retire := context.WithCancel(rt.ctx)
+	w := &watcher{
+		runtime: rt, added: base.NewSignal(), route: rt.router.ForWatcher(), stop: retire,
+		offlineAt: min(offlineAt, base.Now().Add(rt.settings.UnreachableAfter)),
+	}
+	w.search = newSearch(w)
+	w.add(g)
+	rt.watchers = append(rt.watchers, w)
+	rt.Spawn(func(context.Context) {
+		w.run(life)
+		rt.mu.Lock()
+		defer rt.mu.Unlock()
+		delete(rt.offlineWatchers, w)
+	})
+	rt.Spawn(func(context.Context) { w.search.run(life) })
 }
 
 func (rt *Runtime) identity() base.ClientInfo {

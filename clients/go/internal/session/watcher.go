@@ -25,6 +25,7 @@ type watcher struct {
 	runtime *Runtime
 	added   base.Signal
 	search  *nodeSearch
+	stop    context.CancelFunc
 	// These belong to the watcher's goroutine.
 	route      transport.Route
 	spread     time.Duration
@@ -36,13 +37,15 @@ type watcher struct {
 	gates     []*admission.Gate
 	size      int
 	offlineAt base.Instant // Never while there is a stream.
+	// Its gates belong to other watchers.
+	isRetired bool
 }
 
 // add reports whether the watcher had room.
 func (w *watcher) add(g *admission.Gate) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if len(w.gates) >= watchedCircuits || w.size >= watchedBytes {
+	if w.isFull() {
 		return false
 	}
 	w.gates, w.size = append(w.gates, g), w.size+len(base.Encode(g.Name()))
@@ -50,6 +53,18 @@ func (w *watcher) add(g *admission.Gate) bool {
 	w.added.Send()
 	w.search.wake.Send()
 	return true
+}
+
+func (w *watcher) isFull() bool { return len(w.gates) >= watchedCircuits || w.size >= watchedBytes }
+
+// retireUnlessFull stops the watcher if it has room or a forgotten gate.
+func (w *watcher) retireUnlessFull() (gates []*admission.Gate, offlineAt base.Instant, isRetired bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.isRetired = !w.isFull() || slices.ContainsFunc(w.gates, (*admission.Gate).IsForgotten); w.isRetired {
+		w.stop()
+	}
+	return w.gates, w.offlineAt, w.isRetired
 }
 
 // watched are the gates so far. Later ones are only appended.
@@ -200,7 +215,7 @@ func (w *watcher) leave(ctx context.Context, err *transport.Error) {
 func (w *watcher) setOfflineAt(at base.Instant) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if at != w.offlineAt {
+	if at != w.offlineAt && !w.isRetired {
 		w.offlineAt = at
 		for _, g := range w.gates {
 			g.SetOfflineAt(at)

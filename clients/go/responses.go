@@ -1,0 +1,43 @@
+package brama
+
+import (
+	"net/http"
+	"strconv"
+
+	"brama.example/brama.git/clients/go/internal/outcome"
+)
+
+// This file judges the responses that a Transport gets, and those that guarded work returns.
+
+// endWithResult ends a call whose work has returned no error, and a value that can hide one.
+func (c *Call) endWithResult(result any) {
+	circuit := c.circuit
+	response, isUnrun := circuit.client.unseen.Check(circuit.gate.Name(), &circuit.shared.results, result)
+	if isUnrun {
+		c.end(outcome.Outcome{Kind: outcome.Ignored, IsUnrun: true})
+	} else if response != nil {
+		c.judge(response, nil)
+	}
+	c.Done(nil)
+}
+
+// judge ends the call if the response is a failure. isFailure is the program's rule, or nil.
+func (c *Call) judge(response *http.Response, isFailure func(*http.Response) bool) {
+	status, g := response.StatusCode, c.circuit.gate
+	var failed bool
+	if isFailure != nil {
+		failed = isFailure(response)
+	} else {
+		failed = status == http.StatusTooManyRequests || status >= 500
+	}
+	switch {
+	case failed:
+		c.end(c.classify(&Failure{Err: &StatusError{status}, RetryAfter: outcome.RetryAfter(response.Header)}, response))
+	case isFailure != nil || status < 400:
+	case (outcome.IsQuotaRefusal(response) && g.ReportsLoad()) || g.CountsClass(strconv.Itoa(status)):
+		// Only the facts have the time to retry, so that HonorRetryAfter does not act on it.
+		c.end(c.classify(&Failure{Err: &StatusError{status}}, response))
+	default:
+		c.ticket.ClientError = status
+	}
+}
