@@ -35,12 +35,17 @@ export class Call {
     this.#finisher.fail(this.#gate, this.#ticket, reason, { errorClass: errorClass?.toString(), retryAfter });
   }
 
+  /** @internal Ends the call as a guarded function does that returns `result`. */
+  endWith(result: unknown): void {
+    if (this.#ticket.running) this.#finisher.endWithResult(this.#gate, this.#ticket, result);
+  }
+
   /** Counts the call as one that says nothing about the dependency. */
   ignore(): void {
     if (this.#ticket.running) this.#finisher.end(this.#gate, this.#ticket, "ignored");
   }
 
-  /** The caller has given up. The call is ignored, unless it has run for `dropLimit`. */
+  /** The caller has given up. The call is ignored, unless it has hung or has run for `dropLimit`. */
   cancel(): void {
     if (this.#ticket.running) this.#finisher.cancel(this.#gate, this.#ticket);
   }

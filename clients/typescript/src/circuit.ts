@@ -29,9 +29,12 @@ import type { Runtime } from "./session/runtime.js";
 export interface CircuitOptions<Args extends unknown[] = []> extends FailureOptions {
   /** Circuits of the same name in different scopes are different circuits. */
   scope?: string | undefined;
-  /** The policy of a new circuit. An existing one keeps its own, except with `followDeployment`. */
+  /** If the client's `service` is stated, its newest process also sets this for an existing circuit. */
   policy?: Policy | undefined;
-  /** The newest process of the client's `service` sets the policy, also if the circuit exists. */
+  /**
+   * `false`: an existing circuit keeps its policy. `true`: it gets this one, even if the service is
+   * not stated, or if other services call the circuit too.
+   */
   followDeployment?: boolean | undefined;
   metadata?: Readonly<Record<string, string>> | undefined;
   /** A call fails with a `TimeoutError` after so many milliseconds. Default, `false`, 0: never. */
@@ -247,7 +250,9 @@ export class Circuit {
   /** @internal */
   get gate(): Gate {
     const { runtime } = this.client;
-    if (this.#gate?.context !== runtime.context) this.#gate = runtime.gate(this.declaration);
+    if (this.#gate?.context !== runtime.context || this.#gate.isForgotten)
+      this.#gate = runtime.gate(this.declaration);
+    this.#gate.usedAt = runtime.added;
     return this.#gate;
   }
 
@@ -267,14 +272,15 @@ export class Circuit {
       const [timeout, signal] = [options?.timeout, options?.signal ?? undefined];
       if (signal?.aborted) throw signal.reason;
       const timeouts = timeout === undefined ? this.#timeouts : timeoutsOf(timeout, false);
-      const { action, wantsSignal, failureIn, isMistake } = job;
+      const { action, wantsSignal, judge, deliveries, isMistake } = job;
       const plan = {
         finisher: this.finisher,
         action,
         timeouts,
         wantsSignal,
         obeysSignal: true,
-        failureIn,
+        judge,
+        deliveries,
         isMistake,
       };
       return guard(this.gate, plan, undefined, [], signal);
@@ -285,7 +291,9 @@ export class Circuit {
 
   #gateInUse(): Gate | undefined {
     const { runtime } = this.client;
-    if (this.#gate?.context !== runtime.context) this.#gate = runtime.findGate(this.declaration);
+    if (this.#gate?.context !== runtime.context || this.#gate.isForgotten)
+      this.#gate = runtime.findGate(this.declaration);
+    if (this.#gate) this.#gate.usedAt = runtime.added;
     return this.#gate;
   }
 

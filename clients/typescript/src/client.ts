@@ -1,11 +1,11 @@
 /** The client: its settings, and the circuits that the program has declared. */
 
-import type { Declaration } from "./admission/registration.js";
+import { Declarations } from "./api/declarations.js";
 import { checkNumber, ConfigError, refuseUnknown } from "./base/errors.js";
 import { FAILURE_OPTIONS } from "./base/hooks.js";
 import { encodePolicy } from "./base/policy.js";
 import { type ClientOptions, Settings } from "./base/settings.js";
-import * as wire from "./base/wire.js";
+import type * as wire from "./base/wire.js";
 import { Circuit, type CircuitOptions } from "./circuit.js";
 import { NO_TEXT } from "./outcome/reason.js";
 import { Runtime } from "./session/runtime.js";
@@ -57,7 +57,7 @@ let shared: Client | undefined;
 /** A client for all circuits of a process. It connects at its first use. */
 export class Client {
   readonly #runtime: Runtime;
-  readonly #declarations = new Map<string, Declaration>();
+  readonly #declarations = new Declarations();
 
   /** Throws a `ConfigError` for an invalid setting, or if endpoints are needed and missing. */
   constructor(options: ClientOptions = {}) {
@@ -81,22 +81,20 @@ export class Client {
     if (options.scope !== undefined) fullName.scope = checkName("scope", options.scope);
     const policy = options.policy && encodePolicy(options.policy);
     const metadata = options.metadata && checkMetadata(options.metadata);
-    const { followDeployment = false } = options;
-    if (typeof followDeployment !== "boolean")
+    const { followDeployment } = options;
+    if (followDeployment !== undefined && typeof followDeployment !== "boolean")
       throw new ConfigError("followDeployment must be true or false");
-    const key = wire.keyOf(fullName);
-    const declaration: Declaration = this.#declarations.get(key) ?? {
-      name: fullName,
-      registration: { metadata: {} },
-      observers: new Set(),
-    };
-    this.#declarations.set(key, declaration);
-    if (policy) declaration.registration.policy = policy;
+    const declaration = this.#declarations.of(fullName);
+    const { registration } = declaration;
+    if (policy) registration.policy = policy;
     if (followDeployment) {
-      declaration.registration.policy ??= {};
-      declaration.registration.follow = true;
-    }
-    if (metadata) declaration.registration.metadata = metadata;
+      registration.policy ??= {};
+      registration.follow = true;
+    } else if (followDeployment === false) declaration.keepsPolicy = true;
+    const mayFollow =
+      this.#runtime.context.settings.hasService && !registration.follow && !declaration.keepsPolicy;
+    registration.follow_by_default = (mayFollow && !!registration.policy) || undefined;
+    if (metadata) registration.metadata = metadata;
     if (policy) this.runtime.warnOfIgnored(policy);
     return new Circuit(this, declaration, options);
   }

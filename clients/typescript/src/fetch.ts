@@ -2,19 +2,18 @@
 
 import { isErrored, Readable } from "node:stream";
 
-import type { ResultFailure } from "./api/guard.js";
 import { refuseUnknown } from "./base/errors.js";
 import { Circuit } from "./circuit.js";
+import { Deliveries } from "./outcome/abandoned.js";
 import { inspect } from "./outcome/blame.js";
-import { findFacts } from "./outcome/facts.js";
-import { parseRetryAfter } from "./outcome/retry-after.js";
+import { failureOf, hasFailureStatus, type Judgement, judgeResponse } from "./outcome/response.js";
 
 export interface FetchOptions {
   /** Sends the requests. Default: the global `fetch`. */
   fetch?: typeof fetch | undefined;
   /**
    * Which responses are failures. Default: the statuses 429, and 500 and above. For an adaptive
-   * circuit, also 403 with `Retry-After`.
+   * circuit, also 403 with `Retry-After`. Another 4xx fails if the policy has a number for its class.
    */
   isFailure?: ((response: Response) => boolean) | undefined;
   /**
@@ -57,6 +56,7 @@ export function guardFetch(
     const chosen = circuit instanceof Circuit ? circuit : circuit(url);
     const upload = new Upload(init?.body ?? request.body);
     const settings = upload.replacement ? { ...init, body: upload.replacement } : init;
+    const deliveries = awaitBody ? new Deliveries() : undefined;
     let [failed, mistaken] = [false, false];
 
     const exchange = async (limited?: AbortSignal): Promise<Response> => {
@@ -65,37 +65,33 @@ export function guardFetch(
         failed = isFailure(response);
         // The clone of node-fetch would wait for the reader of the original.
         if (awaitBody && !failed && !(response.body instanceof Readable))
-          await response.clone().arrayBuffer();
+          await receive(response, () => deliveries?.note(chosen.gate.context.clock.now()));
         return response;
       } catch (error) {
         mistaken = upload.failed && !(limited ?? signal)?.aborted;
         throw error;
       }
     };
-    const failureIn = ({ status, headers }: Response): ResultFailure | undefined => {
-      if (failed)
-        return describe(status, headers, parseRetryAfter(headers.get("retry-after"), headers.get("date")));
-      if (status !== 403 || isFailure !== hasFailureStatus || !chosen.gate.state.report.load)
-        return undefined;
-      // Only the facts have the time, so that `honorRetryAfter` does not open the circuit for it.
-      return findFacts({ headers }).retry_after_ms === undefined ? undefined : describe(status, headers);
+    const judge = (response: Response): Judgement => {
+      if (failed) return failureOf(response);
+      return options.isFailure ? undefined : judgeResponse(response, chosen.gate.state);
     };
-    const job = { action: exchange, wantsSignal: chosen.hasTimeout, failureIn, isMistake: () => mistaken };
+    const job = {
+      action: exchange,
+      wantsSignal: chosen.hasTimeout,
+      judge,
+      deliveries,
+      isMistake: () => mistaken,
+    };
     return chosen.run(job, { signal });
   };
 }
 
-function describe(status: number, headers: Headers, retryAfter?: number): ResultFailure {
-  return {
-    text: `HTTP status ${status}`,
-    errorClass: `${status}`,
-    retryAfter,
-    response: { status, headers },
-  };
-}
-
-function hasFailureStatus({ status }: Response): boolean {
-  return status === 429 || status >= 500;
+/** Reads a copy of the body to its end. A caller who leaves while it flows causes no timeout. */
+async function receive(response: Response, onDelivery: () => void): Promise<void> {
+  const reader = response.clone().body?.getReader();
+  do onDelivery();
+  while (reader && !(await reader.read()).done);
 }
 
 /** Notices when the body of a request cannot be read. `fetch` reports that like a network error. */

@@ -159,5 +159,5 @@ test("the README's transaction rolls back, also after the circuit has opened", a
   );
   assert.equal(sent.join(" "), `BEGIN COMMIT release${" BEGIN ROLLBACK release".repeat(2)}`);
   const { successes, failures } = await database.status();
-  assert.deepEqual([successes, failures], [2, 1]);
+  assert.deepEqual([successes, failures], [1, 2]);
 });

@@ -37,7 +37,8 @@ interface Command {
   outcomes: string;
   error?: string;
   call: string;
-  outcome: "success" | "failure" | "ignored" | "cancelled";
+  outcome: "success" | "failure" | "ignored" | "cancelled" | "response";
+  status?: number;
   reason?: string;
   class?: string;
   retry_after_ms?: number;
@@ -144,12 +145,14 @@ async function begin(command: Command): Promise<object> {
   }
 }
 
-function end({ call: key, outcome, reason = "", class: errorClass, retry_after_ms }: Command): void {
+function end({ call: key, outcome, reason = "", class: errorClass, retry_after_ms, status }: Command): void {
   const call = calls.get(key);
   if (!call) throw new Error(`there is no call ${key}`);
   calls.delete(key);
   if (outcome === "success") call.succeed();
-  else if (outcome === "failure") call.fail(reason, { errorClass, retryAfter: retry_after_ms });
+  else if (outcome === "failure")
+    call.fail(status ? { status } : reason, { errorClass, retryAfter: retry_after_ms });
+  else if (outcome === "response") call.endWith(new Response(null, { status: status ?? 200 }));
   else if (outcome === "cancelled") call.cancel();
   else call.ignore();
 }
@@ -158,7 +161,19 @@ async function run(command: Command): Promise<object> {
   switch (command.op) {
     case "features":
       return {
-        features: ["http", "standalone", "never_fails", "ages_outcomes", "causes", "fan_out", "inside"],
+        features: [
+          "http",
+          "standalone",
+          "never_fails",
+          "ages_outcomes",
+          "causes",
+          "fan_out",
+          "inside",
+          "responses",
+          "abandoned",
+          "default_follow",
+          "wrong_requests",
+        ],
       };
     case "create":
       create(command);

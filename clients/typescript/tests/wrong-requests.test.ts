@@ -95,8 +95,8 @@ test("a failure keeps its text without the statement that Knex adds", () => {
   const called = error({ code: "ER_RECORD_FILE_FULL", sqlMessage }, `call add('ann') - ${sqlMessage}`);
   for (const thrown of [full, called]) assert.equal(reasonOf(thrown), `Error: ${sqlMessage}`);
   assert.doesNotMatch(reasonOf(error({ cause: full }, `cannot save: ${full.message}`)), /'/);
-  assert.equal(
-    reasonOf(error({ code: "BUSY" }, "Update failed - try again")),
-    "Error: Update failed - try again",
-  );
+  for (const start of ["Update failed", "Delete from cache failed", "Insert into the user's queue failed"])
+    assert.equal(reasonOf(error({ code: "BUSY" }, `${start} - try again`)), `Error: ${start} - try again`);
+  for (const sql of ['delete from "users"', "update users set age = 7", "select * from users"])
+    assert.equal(reasonOf(error({ code: "BUSY" }, `${sql} - try again`)), "Error: try again");
 });

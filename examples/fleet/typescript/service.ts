@@ -18,7 +18,6 @@ const payments = CircuitBreaker.withSignal(charge, {
   name: "payments",
   timeout: 10_000,
   policy: { maxAttempts: 3 },
-  followDeployment: true,
 });
 payments.fallback((error) => (error instanceof RejectedError ? [503, "rejected\n"] : [502, "failed\n"]));
 

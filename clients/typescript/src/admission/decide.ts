@@ -142,6 +142,7 @@ async function wait(gate: Gate, until: number, caller: Caller, obeysSignal: bool
   const { clock } = gate.context;
   const { deadline, signal } = caller;
   const forget = signal && onAbort(signal, () => changes.notify());
+  gate.waiters++;
   try {
     let answer: Decision | number = until;
     while (typeof answer === "number") {
@@ -159,6 +160,7 @@ async function wait(gate: Gate, until: number, caller: Caller, obeysSignal: bool
     if (answer instanceof Ticket) answer.waited = answer.began - caller.askedAt;
     return answer;
   } finally {
+    gate.waiters--;
     forget?.();
   }
 }

@@ -48,6 +48,12 @@ export class Gate {
    * stream can ask for the next success to be reported at once.
    */
   streamed = false;
+  /** The calls and consumers that wait for a change. */
+  waiters = 0;
+  /** The number of the client's gates so far, at the last use of this one. */
+  usedAt = 0;
+  /** The client has given up the gate, which gets no more views. */
+  isForgotten = false;
 
   constructor(
     readonly context: GateContext,
@@ -61,7 +67,9 @@ export class Gate {
     );
     this.name = declaration.name;
     this.label = wire.labelOf(this.name);
-    this.state = new CircuitState(context, this.label, view, (...change) => tasks.announce(this, ...change));
+    this.state = new CircuitState(context, this.label, declaration.registration, view, (...change) =>
+      tasks.announce(this, ...change),
+    );
     this.registration = new Registration(declaration, context.settings.firstViewTimeout, () => {
       tasks.register(this);
     });
@@ -71,6 +79,11 @@ export class Gate {
       () => tasks.acquire(this),
       (grant) => this.recorder.end(grant, "ignored"),
     );
+  }
+
+  /** Whether no call runs, and nothing waits or listens. */
+  get isIdle(): boolean {
+    return this.recorder.running + this.waiters + this.declaration.observers.size === 0;
   }
 
   get view(): View {

@@ -83,6 +83,7 @@ export class Load {
     ticket.cohort = undefined;
     const took = ticket.endedAt - ticket.began;
     if (outcome === "success") {
+      if (ticket.clientError) return;
       this.success = Math.max(took, 0.001);
       if (took > this.timedOut) this.timedOut = 0;
     } else if (outcome !== "ignored" && outcome.isTimeout) this.timedOut = took;

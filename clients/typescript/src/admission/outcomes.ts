@@ -14,6 +14,7 @@ export type Kind = (typeof KINDS)[number];
 
 const MAX_ITEMS = 128;
 const MAX_CLASSES = 16;
+const MAX_STATUSES = 16;
 /** A longer order is left out of the report. The cluster then estimates it. */
 const MAX_RUNS = 256;
 /** The most bytes of facts in all items of a circuit, so that they still fit into one request. */
@@ -119,6 +120,8 @@ export class Item {
   /** The last failure, whose reason the item reports. */
   failure: Failure | undefined;
   facts: FactCounts | undefined;
+  /** The successes whose responses had a status from 400 to 499, by that status. */
+  clientErrors: Map<number, number> | undefined;
   /** The rule that counts this item's failures: a class, a range such as `5xx`, or "". */
   rule: string | undefined;
 
@@ -149,6 +152,13 @@ export class Item {
     if (failure) this.failure = failure;
   }
 
+  /** Leaves out a new status if the item has no room. */
+  countClientErrors(status: number, count: number): void {
+    const counts = (this.clientErrors ??= new Map<number, number>());
+    if (counts.size < MAX_STATUSES || counts.has(status))
+      counts.set(status, (counts.get(status) ?? 0) + count);
+  }
+
   /** Saves the memory of a large error text. */
   shorten(): void {
     if (this.failure?.isLarge) this.failure.prepare();
@@ -164,6 +174,7 @@ export class Item {
     if (this.generation !== undefined) item.generation = this.generation;
     if (this.permit) item.permit_id = this.permit;
     if (this.facts) item.facts = this.facts.encode((item.results ?? item).classes);
+    if (this.clientErrors) item.client_errors = Object.fromEntries(this.clientErrors);
     if (this.failure) {
       item.reason = this.failure.reason;
       item.retry_after_ms = this.failure.retryAfter;
@@ -249,6 +260,7 @@ export class Outcomes {
       old.results.addTotals(item.results);
       if (item.facts)
         (old.facts ??= new FactCounts()).addAll(item.facts, (name) => item.results.hasClass(name));
+      for (const [status, count] of item.clientErrors ?? []) old.countClientErrors(status, count);
       old.hasSlow ||= item.hasSlow;
       item.shorten();
       old.failure = item.failure ?? old.failure;

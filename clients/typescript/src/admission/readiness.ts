@@ -61,18 +61,17 @@ export async function waitReady(
 }
 
 /** Ends after `delay`, at a change of the circuit, or when `signal` aborts. */
-async function sleep(
-  { context, state }: Gate,
-  delay: number,
-  signal: AbortSignal | undefined,
-): Promise<void> {
+async function sleep(gate: Gate, delay: number, signal: AbortSignal | undefined): Promise<void> {
+  const { context, state } = gate;
   const stops: (() => void)[] = [];
+  gate.waiters++;
   await awaited(
     new Promise<void>((wake) => {
       stops.push(context.clock.after(delay, wake), state.changes.listen(wake));
       if (signal) stops.push(onAbort(signal, wake));
     }),
   );
+  gate.waiters--;
   for (const stop of stops) stop();
 }
 

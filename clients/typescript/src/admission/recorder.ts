@@ -6,7 +6,9 @@
 
 import type { Outcome } from "../base/hooks.js";
 import type * as wire from "../base/wire.js";
+import { HangRule } from "../outcome/abandoned.js";
 import type { Failure } from "../outcome/failure.js";
+import { isWrongRequest } from "../outcome/wrong-requests.js";
 import type { GateContext } from "./context.js";
 import { Load } from "./load.js";
 import type { OfflineBreaker } from "./offline-breaker.js";
@@ -23,6 +25,9 @@ const LOST_TIME = 10;
 const WAIT_PART = 0.1;
 /** A timeout is also ignored if that wait and the stalls together took over this fraction. */
 const STALL_PART = 0.5;
+
+/** A program that only returns queries must not stay half-open, so this probe in a row succeeds. */
+const MAX_UNRUN_PROBES = 3;
 
 const CLOSED = "the client is closed";
 
@@ -42,6 +47,11 @@ export class Recorder {
   reportNextSuccess = false;
   /** The calls that have succeeded in this process. */
   successes = 0;
+  /** The admitted calls that have not ended. */
+  running = 0;
+  private readonly hangs = new HangRule();
+  /** The probes in a row that have returned a query which has not run. */
+  private unrunProbes = 0;
   /** When a probe of the offline breaker last succeeded. Earlier failures are out of date. */
   private recoveredAt = -Infinity;
   private readonly slowCalls: SlowCalls;
@@ -63,6 +73,8 @@ export class Recorder {
     ticket.running = true;
     ticket.stalledBefore = clock.stalls.total;
     ticket.successesBefore = this.successes;
+    ticket.provenBefore = this.hangs.successes;
+    this.running++;
     clock.stalls.beginCall();
     if (this.state.report.load) this.load.begin(ticket);
     if (slow) this.slowCalls.add(ticket, slow);
@@ -76,6 +88,19 @@ export class Recorder {
     ticket.stalledBefore += this.context.clock.blocked();
   }
 
+  /** Whether a call that its caller cancels now is a timeout, if the program has no drop limit. */
+  hasHung(ticket: Ticket, now: number): boolean {
+    if (this.hangs.successes > ticket.provenBefore || this.context.hasEnded) return false;
+    return !ticket.probes?.isBlamed(ticket) && this.hangs.counts(ticket, now);
+  }
+
+  /** The outcome of a call that has returned a query which has not run. */
+  outcomeOfQuery(ticket: Ticket): "success" | "ignored" {
+    return (ticket.probes ?? this.state.stop) && ++this.unrunProbes >= MAX_UNRUN_PROBES
+      ? "success"
+      : "ignored";
+  }
+
   countRejection(): void {
     this.outcomes.old.summary.rejected++;
     // A closed client sends no more reports, so it counts the outcome as lost.
@@ -87,9 +112,15 @@ export class Recorder {
     const { state, context } = this;
     const now = (ticket.endedAt = context.clock.now());
     const failure = typeof outcome === "string" ? undefined : outcome;
-    if (ticket.running) context.clock.stalls.endCall();
+    if (ticket.running) {
+      context.clock.stalls.endCall();
+      this.running--;
+    }
     ticket.running = false;
-    if (outcome === "success") this.successes++;
+    if (outcome === "success") {
+      this.successes++;
+      if (!ticket.clientError) this.hangs.noteSuccess(now - ticket.began, now);
+    }
     this.load.end(ticket, outcome);
     if (context.closed) context.drop(1, CLOSED);
     this.outcomes.expire(this.oldBefore(now));
@@ -162,6 +193,12 @@ export class Recorder {
     return ticket.began < this.context.clock.stalls.resumedAt;
   }
 
+  /** Whether the offline breaker leaves out a failure, because the adaptive policy would. */
+  private isExcused({ errorClass, facts, retryAfter }: Failure): boolean {
+    const { isAdaptive, view } = this.state;
+    return isAdaptive && !retryAfter && !view.classes.counts(errorClass) && isWrongRequest(errorClass, facts);
+  }
+
   /** Counts a success or a failure, and asks for an early report if the view wants one. */
   private countResult(ticket: Ticket, failure: Failure | undefined, now: number): void {
     const { state } = this;
@@ -172,6 +209,8 @@ export class Recorder {
     const sampled = report.share === undefined || ticket.permit !== "" || Math.random() < share;
     const item = this.record(ticket, kind, now, failure);
     if (sampled) item.sampled.add(kind, 1);
+    if (ticket.clientError) item.countClientErrors(ticket.clientError, 1);
+    this.unrunProbes = 0;
     if (failure) {
       state.lastFailure = failure;
       state.lastFailedAt = now;
@@ -184,16 +223,19 @@ export class Recorder {
       this.hurry();
     }
     const breaker = state.offlineBreaker(now);
-    if (failure) state.own.add(1, true, view.offline, now);
-    else state.own.close();
+    // What the offline breaker counts. For a wrong request, that is neither result.
+    const counted = breaker && failure && this.isExcused(failure) ? undefined : failure;
+    if (counted) state.own.add(1, true, view.offline, now);
+    else if (!failure) state.own.close();
     if (this.offline.isDue || (breaker && !state.suspended && state.isCutOff(now))) {
-      if (failure) this.offline.onFailure(now);
-      else if (ticket.probes && ticket.probes === breaker?.probes) this.offline.probeBegan = ticket.began;
+      if (counted) this.offline.onFailure(now);
+      else if (!failure && ticket.probes && ticket.probes === breaker?.probes)
+        this.offline.probeBegan = ticket.began;
       if (!failure && !ticket.wasSlow) this.offline.onSuccess();
     }
     // If another probe has replaced this one, its success still counts, but not its failure.
-    if (breaker && (failure ? breaker.probe === ticket : breaker.probes === ticket.probes)) {
-      this.endOfflineProbe(breaker, failure, now);
+    if (breaker && (counted ? breaker.probe === ticket : breaker.probes === ticket.probes)) {
+      this.endOfflineProbe(breaker, counted, now);
     }
     // The rest is for ordinary calls of the current generation, or without a view.
     const current = ticket.generation === view.generation && ticket.cluster === state.cluster;
@@ -204,6 +246,7 @@ export class Recorder {
     if (failure) {
       // The cluster must learn at once when the failures end. Otherwise sampling tells it.
       this.reportNextSuccess ||= report.failures && report.share === undefined;
+      if (!counted) return;
       this.extendRun(item, failure, sampled, now);
     } else {
       this.reportNextSuccess = false;

@@ -15,8 +15,14 @@ const REFUSAL_PAUSE = 10_000;
 export interface Declaration {
   readonly name: wire.Name;
   readonly registration: wire.Registration;
+  /** The program has said that the policy does not follow its deployments. */
+  keepsPolicy?: boolean;
   /** The program's functions that are called when the circuit's state changes. */
   readonly observers: Set<(state: State) => void>;
+}
+
+export function asksToFollow(registration: wire.Registration): boolean {
+  return !!(registration.follow ?? registration.follow_by_default);
 }
 
 export class Registration {
@@ -51,7 +57,9 @@ export class Registration {
   /** Returns the registration for a Sync. It has `follow` only while that is needed. */
   message(): wire.Registration {
     const { registration } = this.declaration;
-    return { ...registration, follow: this.hasFollowed ? undefined : registration.follow };
+    return this.hasFollowed
+      ? { ...registration, follow: undefined, follow_by_default: undefined }
+      : { ...registration };
   }
 
   /** What a Sync says about this circuit. It has the registration if one is allowed now. */
@@ -95,7 +103,7 @@ export class Registration {
     if (view.missing) this.hasFollowed = false;
     else this.seen = view.revision;
     // A process with an older policy may have created the circuit again.
-    if (this.wasMissing && !view.missing && this.message().follow) this.send();
+    if (this.wasMissing && !view.missing && asksToFollow(this.message())) this.send();
     this.wasMissing = view.missing;
     this.unregistered = view.missing && (this.unregistered || unregistered);
     if (this.unregistered || !view.missing) this.retryAt = this.awaitUntil = 0;
@@ -113,7 +121,9 @@ export class Registration {
   /** Returns whether to log a note of this kind, and remembers it if so. */
   takeNote(kind: string): boolean {
     // Only the first registration has `follow`, so `kept` for a later one would mislead.
-    if (this.noted.has(kind) || (kind === "kept" && this.declaration.registration.follow)) return false;
+    const { follow, follow_by_default: byDefault } = this.declaration.registration;
+    if (this.noted.has(kind) || (kind === "kept" && (follow ?? (byDefault && this.hasFollowed))))
+      return false;
     this.noted.add(kind);
     return true;
   }

@@ -89,6 +89,7 @@ export class CircuitState {
   constructor(
     private readonly context: GateContext,
     label: string,
+    private readonly declared: wire.Registration,
     public view: View,
     private readonly announce: (previous: State, state: State, reason: string | undefined) => void,
   ) {
@@ -104,6 +105,11 @@ export class CircuitState {
   /** When the silence of a stop has lasted long enough that observers are told "half_open". */
   get silentAt(): number {
     return (this.silentSince ?? Infinity) + (this.stop?.retryAfter ?? Infinity);
+  }
+
+  /** By the view, or without one by the declared policy. */
+  get isAdaptive(): boolean {
+    return this.view.missing ? !!this.declared.policy?.adaptive : this.report.load;
   }
 
   /** The length of the longest current run. */

@@ -113,6 +113,11 @@ export class ClassRules extends Map<string, { ignored: boolean; holdAfter: numbe
     return this.has(range) ? range : "";
   }
 
+  /** Whether the user has set a rule that counts the failures of a class. */
+  counts(errorClass: string): boolean {
+    return this.states(this.ruleOf(errorClass)) && !this.ignores(errorClass);
+  }
+
   ignores(errorClass: string): boolean {
     return !!this.get(this.ruleOf(errorClass))?.ignored;
   }

@@ -13,6 +13,8 @@ import {
   type Stated,
 } from "../outcome/classifier.js";
 import { describeError, type Failure } from "../outcome/failure.js";
+import { failedHeadOf, type Judgement, judgeResponse } from "../outcome/response.js";
+import { isQuery } from "../outcome/unseen.js";
 
 /** What the caller does after an error. Only `failure` and `ignored` get the fallback. */
 export type Verdict = "success" | "failure" | "ignored" | "aborted";
@@ -37,6 +39,21 @@ export class Finisher {
     if (onCall) settings.log.guard("onCall", () => onCall(this.circuit, outcome, duration));
   }
 
+  /** Counts a call whose function has returned. A response or a query can be no success. */
+  endWithResult(gate: Gate, ticket: Ticket, result: unknown): Outcome {
+    if (typeof result !== "object" || result === null) return this.end(gate, ticket, "success");
+    if (isQuery(result)) return this.end(gate, ticket, gate.recorder.outcomeOfQuery(ticket));
+    const head = failedHeadOf(result);
+    return this.endAs(gate, ticket, head && judgeResponse(head, gate.state));
+  }
+
+  /** Counts a call by the judgement of its response. */
+  endAs(gate: Gate, ticket: Ticket, judgement: Judgement): Outcome {
+    if (typeof judgement === "object") return this.fail(gate, ticket, judgement.text, judgement);
+    ticket.clientError = judgement;
+    return this.end(gate, ticket, "success");
+  }
+
   /** Counts a call that the program or an adapter has declared a failure. */
   fail(gate: Gate, ticket: Ticket, error: unknown, stated: Stated): Outcome {
     if (learnFromProbe(gate, ticket, error)) return this.end(gate, ticket, "ignored");
@@ -48,10 +65,15 @@ export class Finisher {
   /** Counts a call whose caller has given up. */
   cancel(gate: Gate, ticket: Ticket): Outcome {
     const { settings, clock } = gate.context;
-    ticket.probes?.onCancelled(ticket, clock.now());
-    const limit = this.classifier.dropLimit(settings);
-    if (clock.now() - ticket.began < limit) return this.end(gate, ticket, "ignored");
-    const reason = `cancelled after the drop limit of ${limit} ms`;
+    const now = clock.now();
+    ticket.probes?.onCancelled(ticket, now);
+    const [limit, took] = [this.classifier.dropLimit(settings), now - ticket.began];
+    if (limit === undefined ? !gate.recorder.hasHung(ticket, now) : took < limit)
+      return this.end(gate, ticket, "ignored");
+    const reason =
+      limit === undefined
+        ? `abandoned after ${(took / 1000).toFixed(3)} s`
+        : `cancelled after the drop limit of ${limit} ms`;
     return this.end(
       gate,
       ticket,
@@ -76,7 +98,11 @@ export class Finisher {
 
   private describe(gate: Gate, error: unknown, found: Blame | undefined, stated: Stated = {}): Failure {
     const { settings, alone } = gate.context;
-    const demands = { rules: gate.view.classes, isTimed: gate.state.report.load, needsFacts: !alone };
+    const demands = {
+      rules: gate.view.classes,
+      isTimed: gate.state.report.load,
+      needsFacts: !alone || gate.state.isAdaptive,
+    };
     return this.classifier.describe(error, found, stated, settings, demands);
   }
 }

@@ -5,7 +5,9 @@ import type { Gate } from "../admission/gate.js";
 import type { Ticket } from "../admission/ticket.js";
 import { RejectedError, type TimeoutError } from "../base/errors.js";
 import { either } from "../base/signals.js";
-import { type Circumstances, isCausedBy, type Stated } from "../outcome/classifier.js";
+import { Deliveries } from "../outcome/abandoned.js";
+import { type Circumstances, isCausedBy } from "../outcome/classifier.js";
+import type { Judgement } from "../outcome/response.js";
 import type { Finisher, Verdict } from "./finisher.js";
 import type { Running, Timeouts } from "./timeouts.js";
 
@@ -19,14 +21,12 @@ export interface Plan<Result> {
   /** The caller's signal is an option of the call. It ends a wait, and aborts the action's one. */
   readonly obeysSignal: boolean;
   readonly observer?: Observer<Result>;
-  /** Finds a result that is a failure. The caller still gets it. */
-  readonly failureIn?: ((result: Result) => ResultFailure | undefined) | undefined;
+  /** An adapter's rule for results. The caller also gets one that is a failure. */
+  readonly judge?: ((result: Result) => Judgement) | undefined;
+  /** What the one call of an adapter has delivered. */
+  readonly deliveries?: Deliveries | undefined;
   /** Whether the error that ends the call is the caller's own, whatever it looks like. */
   readonly isMistake?: (() => boolean) | undefined;
-}
-
-export interface ResultFailure extends Stated {
-  readonly text: string;
 }
 
 /** The methods of an observer run in the async context of the caller, also after a timeout. */
@@ -66,6 +66,7 @@ function obey<Result>(
     finisher.tell(gate, "rejected", 0);
     return observer ? observer.onRejection(ticket, args) : Promise.reject(ticket);
   }
+  ticket.deliveries = plan.deliveries;
   const tooLate = !!signal?.aborted;
   const controller = plan.wantsSignal ? new AbortController() : undefined;
   const all = controller ? [either(controller.signal, obeysSignal && signal), ...args] : args;
@@ -80,14 +81,13 @@ function obey<Result>(
     (result) => {
       if (running) timeouts?.remove(running);
       if (typeof result === "object" && result !== null) {
-        if (!isAsyncGenerator(result)) gate.context.unseen?.check(result, gate.name, !!plan.failureIn);
+        if (!isAsyncGenerator(result)) gate.context.unseen?.check(result, gate.name);
         else if (!started.has(result)) {
           return follow<Result>(result, gate, ticket, plan, { args, signal, tooLate, obeysSignal });
         }
       }
-      const failure = plan.failureIn?.(result);
-      if (failure) finisher.fail(gate, ticket, failure.text, failure);
-      else finisher.end(gate, ticket, "success");
+      if (plan.judge) finisher.endAs(gate, ticket, plan.judge(result));
+      else finisher.endWithResult(gate, ticket, result);
       observer?.onSuccess(result, ticket.endedAt - ticket.began);
       return result;
     },
@@ -144,9 +144,11 @@ function follow<Result>(
   generator: Result & AsyncGenerator,
   gate: Gate,
   ticket: Ticket,
-  { finisher, observer }: Plan<Result>,
+  { finisher, observer, timeouts }: Plan<Result>,
   circumstances: Circumstances,
 ): Result {
+  const deliveries = (ticket.deliveries = new Deliveries());
+  ticket.timeout = timeouts?.limit ?? Infinity;
   const step = async (
     advance: () => Promise<IteratorResult<unknown>>,
     thrownIn: unknown[],
@@ -154,7 +156,8 @@ function follow<Result>(
     started.add(generator);
     try {
       const next = await (ticket.canShare ? gate.nesting.run(ticket, advance) : advance());
-      if (next.done && ticket.running) finisher.end(gate, ticket, "success");
+      if (!next.done) deliveries.note(gate.context.clock.now());
+      else if (ticket.running) finisher.end(gate, ticket, "success");
       return next;
     } catch (error) {
       const mistaken = thrownIn.some((given) => isCausedBy(error, given));

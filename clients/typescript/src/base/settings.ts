@@ -84,6 +84,8 @@ const OPTIONS = [
  * a wait of a second would use up most such deadlines.
  */
 const FIRST_VIEW_TIMEOUT = 300;
+/** @internal Above so many names, a client forgets idle ones. */
+export const MAX_NAMES = 10_000;
 const ENDPOINT = /^(?:(https?):\/\/)?(?:\[([\da-f:.]+)\]|([\w.-]+))(?::(\d+))?\/?$/i;
 const DURATION = /(\d+(?:\.\d+)?) *(?:(ms|msec|millis)|(s|secs?|seconds?)|m|mins?|minutes?)(?![a-z])/g;
 
@@ -93,6 +95,8 @@ export class Settings {
   readonly endpoints: readonly Endpoint[];
   readonly stream: boolean;
   readonly service: string;
+  /** The program has stated its service, so its policies follow its deployments by default. */
+  readonly hasService: boolean;
   readonly timeout: number;
   readonly acquireTimeout: number;
   readonly firstViewTimeout: number;
@@ -132,7 +136,9 @@ export class Settings {
     }
     this.stream = options.stream ?? !isOff("STREAM");
     this.warnUnseen = options.warnUnseen ?? !isOff("WARN_UNSEEN");
-    this.service = options.service ?? variable("SERVICE") ?? basename(process.argv[1] ?? "node");
+    const service = options.service ?? variable("SERVICE");
+    this.hasService = !!service;
+    this.service = service ?? basename(process.argv[1] ?? "node");
     this.timeout = checkNumber("timeout", options.timeout ?? defaultTimeout(), 1, 60_000);
     this.acquireTimeout = checkNumber("acquireTimeout", options.acquireTimeout ?? 1000, 1, 60_000);
     this.reportInterval = checkNumber("reportInterval", options.reportInterval ?? 1000, 1, 60_000);

@@ -31,6 +31,7 @@ export interface Registration {
   policy?: Policy;
   metadata: Record<string, string>;
   follow?: boolean | undefined;
+  follow_by_default?: boolean | undefined;
   process_age_ms?: number;
 }
 
@@ -160,6 +161,7 @@ export interface Item extends Tally {
   load?: Load;
   consecutive?: Counts;
   facts?: FailureFacts[];
+  client_errors?: Counts;
   offline?: { probe_age_ms: number | undefined; failure_age_ms: number | undefined; successes: number };
   reason?: string;
   retry_after_ms?: number | undefined;

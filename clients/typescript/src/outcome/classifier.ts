@@ -63,9 +63,9 @@ export class Classifier {
     this.options = { ...checkFailureOptions(options), errorFilter, ignore };
   }
 
-  /** After so many milliseconds, a cancelled call is a failure. */
-  dropLimit(settings: Settings): number {
-    return this.options.dropLimit ?? settings.failures.dropLimit ?? Infinity;
+  /** After so many milliseconds, a cancelled call is a failure. Undefined if the program sets none. */
+  dropLimit(settings: Settings): number | undefined {
+    return this.options.dropLimit ?? settings.failures.dropLimit;
   }
 
   /**

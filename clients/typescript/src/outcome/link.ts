@@ -203,7 +203,8 @@ function headerTime(headers: object): number | undefined {
   );
 }
 
-function header(headers: object, name: string): unknown {
+/** Reads a header from `Headers`, or from an object with any case of its keys. */
+export function header(headers: object, name: string): unknown {
   const get = field(headers, "get");
   const key = (): string => Object.keys(headers).find((each) => each.toLowerCase() === name) ?? name;
   return listOf(typeof get === "function" ? handled(get.call(headers, name)) : field(headers, key()), 1)[0];

@@ -1,11 +1,21 @@
 /**
- * The wrong requests of databases, whose texts can quote a value: "Reasons" in
- * docs/internals/protocol.md. The numbers and SQLSTATEs are a copy of
- * tests/conformance/wrong-requests.json.
+ * Knows wrong requests: for reasons, because a database can quote a value, and for the offline
+ * breaker. Otherwise the cluster decides what a failure means. The numbers and SQLSTATEs are a copy
+ * of tests/conformance/wrong-requests.json.
  */
 
 import { first } from "../base/fields.js";
+import type { Facts } from "../base/wire.js";
 import type { Chain } from "./chains.js";
+
+const RPC_CODES = [
+  "ABORTED",
+  "ALREADY_EXISTS",
+  "FAILED_PRECONDITION",
+  "INVALID_ARGUMENT",
+  "NOT_FOUND",
+  "OUT_OF_RANGE",
+];
 
 const SQLSTATE = /^(?!22000|2200H)(?:22|23|02000|P0002|40001|40002|40P01|44000)/;
 const MYSQL = [
@@ -48,6 +58,21 @@ const TYPES = new Set([
  */
 export function wrongRequestIn(chains: readonly Chain[]): string | undefined {
   return first(chains, (chain) => (chain.some((link) => link.isFatal) ? undefined : answerOf(chain)));
+}
+
+/** Whether the dependency has answered, and has refused only this request. */
+export function isWrongRequest(errorClass: string, facts: Facts | undefined): boolean {
+  // Facts that only repeat the class are left out.
+  if (!facts) return RPC_CODES.includes(errorClass) || isWrongStatus(Number(errorClass));
+  return (facts.members ?? [facts]).every((each) => {
+    if (each.timeout ?? each.network ?? each.fatal ?? each.retry_after_ms !== undefined) return false;
+    if (each.status) return isWrongStatus(each.status);
+    return !!each.codes?.some((code) => RPC_CODES.includes(code)) || answerOf([each]) !== undefined;
+  });
+}
+
+function isWrongStatus(status: number): boolean {
+  return status >= 400 && status < 500 && ![401, 403, 408, 429].includes(status);
 }
 
 function answerOf(chain: Chain): string | undefined {

@@ -3,6 +3,7 @@
 import { hostname } from "node:os";
 
 import type { Gate } from "../admission/gate.js";
+import { asksToFollow } from "../admission/registration.js";
 import { asClusterError, ClusterError, messageOf } from "../base/errors.js";
 import { awaited, now as clock } from "../base/time.js";
 import * as wire from "../base/wire.js";
@@ -59,7 +60,7 @@ export class Cluster {
     const timeout = Math.min(limit, this.context.attemptTimeout);
     const following: wire.Name[] = [];
     for (const { name, register } of request.circuits ?? []) {
-      if (!register?.follow) continue;
+      if (!register || !asksToFollow(register)) continue;
       register.process_age_ms = Math.floor(process.uptime() * 1000);
       following.push(name);
     }
@@ -92,11 +93,11 @@ export class Cluster {
   }
 
   private onRegistered(following: wire.Name[], notes: wire.PolicyNote[]): void {
-    for (const name of following) this.gates.get(wire.keyOf(name))?.registration.onFollowed();
     for (const { name, kind, text } of notes) {
       if (this.gates.get(wire.keyOf(name))?.registration.takeNote(kind))
         this.context.log.write(kind === "newer_process" ? "info" : "warn", text);
     }
+    for (const name of following) this.gates.get(wire.keyOf(name))?.registration.onFollowed();
   }
 
   /** Makes attempts for a caller, on one node after the other. Throws a `ClusterError`. */

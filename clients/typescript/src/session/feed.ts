@@ -22,6 +22,8 @@ export abstract class Feed {
   offlineAt: number;
   /** Until this time, calls wait for current views. */
   awaitUntil = 0;
+  /** Its gates belong to other feeds. */
+  isRetired = false;
   protected readonly work = new Signal();
   private warned = false;
   private offlineTimer: NodeJS.Timeout | undefined;
@@ -31,10 +33,12 @@ export abstract class Feed {
     protected readonly cluster: Cluster,
     /** Called when the feed can have become current or offline. */
     private readonly onChange: () => void,
+    /** The circuits come from a feed that is offline from this time on. */
+    offlineAt: number,
   ) {
     this.context = cluster.context;
     this.search = new NodeSearch(cluster, this);
-    this.offlineAt = now() + this.context.settings.unreachableAfter;
+    this.offlineAt = Math.min(offlineAt, now() + this.context.settings.unreachableAfter);
     this.awaitOffline();
   }
 
@@ -57,6 +61,17 @@ export abstract class Feed {
     };
     search.hurry(now(), Infinity);
     this.work.notify();
+  }
+
+  /** Ends the feed's requests, and returns its gates without a change of their states. */
+  retire(): Gate[] {
+    const gates = this.gates.splice(0);
+    this.isRetired = true;
+    cancel(this.offlineTimer);
+    this.attempt?.close();
+    this.search.rest();
+    this.work.notify();
+    return gates;
   }
 
   stop(): void {
@@ -88,7 +103,7 @@ export abstract class Feed {
   /** `since` is when the node was last expected to answer. */
   protected onLost(error: ClusterError, since: number): void {
     const { settings, log, alone, extraWait } = this.context;
-    if (alone) return;
+    if (alone || this.isRetired) return;
     this.search.wake();
     if (this.offlineAt === Infinity) this.setOfflineAt(since + settings.unreachableAfter + extraWait);
     if (now() >= this.offlineAt && !this.warned) {

@@ -43,6 +43,7 @@ export class Poller extends Feed {
       this.wanted = false;
       if (!context.alone) this.onCurrent(connection.node);
     } catch (thrown) {
+      if (this.isRetired) return;
       const error = asClusterError(thrown);
       this.onLost(error, clock());
       await connection.failOver(error);

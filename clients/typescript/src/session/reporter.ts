@@ -23,6 +23,8 @@ export class Reporter {
   private sequence = 1;
   /** The gates that wait for a report, each with whether that report is a regular one. */
   private due = new Map<Gate, boolean>();
+  /** The gates that the client has forgotten, until their outcomes are taken. */
+  private readonly leaving = new Set<Gate>();
   private canWait = true;
   private regularAt: number;
   private earlyAt = 0;
@@ -42,9 +44,7 @@ export class Reporter {
   get hasWork(): boolean {
     return (
       this.sending.length > 0 ||
-      [...this.cluster.gates.values()].some(
-        ({ recorder }) => !recorder.outcomes.isEmpty || recorder.offline.isDue,
-      )
+      this.allGates().some(({ recorder }) => !recorder.outcomes.isEmpty || recorder.offline.isDue)
     );
   }
 
@@ -52,6 +52,11 @@ export class Reporter {
     if (this.due.size === 0 || (this.canWait && !canWait)) this.work.notify();
     this.due.set(gate, regular || !!this.due.get(gate));
     this.canWait &&= canWait;
+  }
+
+  /** Takes over the last outcomes of a gate that the client forgets. */
+  adopt(gate: Gate): void {
+    if (!gate.recorder.outcomes.isIdle) this.leaving.add(gate);
   }
 
   reportWithin(limit: number): void {
@@ -89,7 +94,7 @@ export class Reporter {
     const { context } = this;
     let count = countOf(this.sending);
     this.sending = [];
-    for (const { name, recorder } of this.cluster.gates.values()) {
+    for (const { name, recorder } of this.allGates()) {
       while (!recorder.outcomes.isEmpty) count += countOf(recorder.take(name, true).map(({ item }) => item));
     }
     if (count === 0) return;
@@ -138,7 +143,8 @@ export class Reporter {
     if (this.canWait && !flushing && now < this.context.reconnectAt) return this.context.reconnectAt - now;
     if (flushing || now >= this.regularAt) {
       let interval = this.context.reportInterval;
-      for (const gate of this.cluster.gates.values()) {
+      for (const gate of this.leaving) if (gate.recorder.outcomes.isIdle) this.leaving.delete(gate);
+      for (const gate of this.allGates()) {
         if (this.due.has(gate) || !gate.recorder.outcomes.isIdle) this.due.set(gate, true);
         interval = Math.min(interval, gate.state.report.every);
       }
@@ -188,6 +194,10 @@ export class Reporter {
     while (clock() < context.reconnectAt && this.canWait && this.flushes === this.flushed && !context.alone) {
       await this.work.wait(context.reconnectAt - clock());
     }
+  }
+
+  private allGates(): Gate[] {
+    return [...this.cluster.gates.values(), ...this.leaving];
   }
 
   private beginSession(): void {

@@ -4,7 +4,7 @@ import { Gate, type Tasks } from "../admission/gate.js";
 import type { Declaration } from "../admission/registration.js";
 import { messageOf, type State } from "../base/errors.js";
 import { ignoredOptions } from "../base/policy.js";
-import type { Settings } from "../base/settings.js";
+import { MAX_NAMES, type Settings } from "../base/settings.js";
 import { detached, now as clock, Signal, soon } from "../base/time.js";
 import * as wire from "../base/wire.js";
 import { Connection } from "../transport/connection.js";
@@ -29,9 +29,14 @@ export class Runtime {
   readonly cluster: Cluster;
   readonly reporter: Reporter;
   readonly subscriptions = new Set<Subscription>();
+  /** The number of gates so far, which is the clock of their last uses. */
+  added = 0;
+  maxGates = MAX_NAMES;
   private readonly gates = new Map<string, Gate>();
   private readonly requester: Requester;
-  private readonly feeds: Feed[] = [];
+  private feeds: Feed[] = [];
+  /** The gates that have stayed at the last forgetting. */
+  private kept = 0;
   /** What `onConnectivity` was told last. */
   private online: boolean | undefined;
   private exitFailed = false;
@@ -67,7 +72,10 @@ export class Runtime {
     const key = wire.keyOf(declaration.name);
     let gate = this.gates.get(key);
     if (!gate) {
+      if (this.gates.size >= Math.max(this.maxGates, this.kept + this.maxGates / 2))
+        detached(() => this.forgetIdle());
       gate = new Gate(this.context, this.tasks, declaration);
+      gate.usedAt = ++this.added;
       this.gates.set(key, gate);
       this.warnOfIgnored(gate.registration.policy);
       if (!this.context.alone) detached(this.watch.bind(this, gate));
@@ -88,18 +96,43 @@ export class Runtime {
   }
 
   private watch(gate: Gate): void {
-    const now = this.context.clock.now();
-    let feed = this.feeds.at(-1);
-    if (!feed) this.start();
-    if (!feed || feed.gates.length === MAX_CIRCUITS) {
-      feed = new (this.context.settings.stream ? Watcher : Poller)(this.cluster, () =>
-        this.tellConnectivity(),
-      );
-      this.feeds.push(feed);
-      for (const task of [feed, feed.search]) void this.repeat(() => task.step());
+    if (this.added === 1) this.start();
+    this.feedWithRoom(Infinity).add(gate);
+    gate.registration.request(this.context.clock.now());
+  }
+
+  /** A new feed is offline from `offlineAt` at the latest. */
+  private feedWithRoom(offlineAt: number): Feed {
+    const last = this.feeds.at(-1);
+    if (last && last.gates.length < MAX_CIRCUITS) return last;
+    const type = this.context.settings.stream ? Watcher : Poller;
+    const feed = new type(this.cluster, () => this.tellConnectivity(), offlineAt);
+    this.feeds.push(feed);
+    for (const task of [feed, feed.search]) void this.repeat(() => task.step(), feed);
+    return feed;
+  }
+
+  /** Forgets the idle gates of the half that was used least recently. */
+  private forgetIdle(): void {
+    const byUse = [...this.gates].sort(([, a], [, b]) => a.usedAt - b.usedAt);
+    for (const [key, gate] of byUse.slice(0, -this.maxGates / 2)) {
+      if (!gate.isIdle) continue;
+      this.gates.delete(key);
+      gate.isForgotten = true;
+      gate.permits.returnUnused();
+      if (!this.context.alone) this.reporter.adopt(gate);
     }
-    feed.add(gate);
-    gate.registration.request(now);
+    // If most gates must stay, not each new name may cause a search.
+    this.kept = this.gates.size;
+    if (this.context.alone || this.kept === byUse.length) return;
+    // A feed can only gain gates. So those that stay move to new feeds, which they fill.
+    const old = this.feeds.filter(
+      ({ gates }) => gates.length < MAX_CIRCUITS || gates.some((gate) => gate.isForgotten),
+    );
+    const offlineAt = Math.min(...old.map((feed) => feed.offlineAt));
+    const moved = old.flatMap((feed) => feed.retire());
+    this.feeds = this.feeds.filter((feed) => !feed.isRetired);
+    for (const gate of moved) if (!gate.isForgotten) this.feedWithRoom(offlineAt).add(gate);
   }
 
   private start(): void {
@@ -130,10 +163,10 @@ export class Runtime {
     soon(() => log.guard("onConnectivity", () => settings.onConnectivity?.(!offline)));
   }
 
-  /** Runs a task from after the current call until the client is closed. It never rejects. */
-  private async repeat(step: () => Promise<void>): Promise<void> {
+  /** Runs a task from after the current call until the client or `feed` ends. It never rejects. */
+  private async repeat(step: () => Promise<void>, feed?: Feed): Promise<void> {
     await Promise.resolve();
-    while (!this.context.alone) {
+    while (!this.context.alone && !feed?.isRetired) {
       try {
         await step();
       } catch (error) {

@@ -1,5 +1,6 @@
 /** Gets views from a stream: "Watch" in docs/internals/protocol.md. */
 
+import type { Gate } from "../admission/gate.js";
 import { asClusterError, ClusterError } from "../base/errors.js";
 import { between, now as clock } from "../base/time.js";
 import * as wire from "../base/wire.js";
@@ -44,6 +45,13 @@ export class Watcher extends Feed {
     for (const stream of [this.current, this.opening]) stream?.connection.close();
     this.current = this.opening = this.context.nodes.streaming = undefined;
     this.work.notify();
+  }
+
+  override retire(): Gate[] {
+    const gates = super.retire();
+    for (const connection of [this.current?.connection, this.route]) connection?.close();
+    this.current = this.opening = undefined;
+    return gates;
   }
 
   async step(): Promise<void> {

@@ -1,0 +1,60 @@
+/**
+ * Tells a caller who has given up on a hanging call from one who has merely left: "Abandoned calls"
+ * in docs/internals/protocol.md. Times are in milliseconds.
+ */
+
+const SHORTEST_HANG = 250;
+/** The longest success is remembered for one to two of these periods. */
+const PERIOD = 600_000;
+/** Calls that are cancelled within this time after one that has counted belong to its group. */
+const GROUP_TIME = 50;
+
+/** The moments at which a call has handed something to its caller. */
+export class Deliveries {
+  firstAt: number | undefined;
+  lastAt: number | undefined;
+  longestGap = 0;
+
+  note(now: number): void {
+    this.longestGap = Math.max(this.longestGap, now - (this.lastAt ?? now));
+    this.firstAt ??= now;
+    this.lastAt = now;
+  }
+}
+
+/** What the rule needs to know about a cancelled call. */
+export interface Cancelled {
+  readonly began: number;
+  /** The call's timeout, or `Infinity`. Only the iteration of a generator can outlast it. */
+  readonly timeout: number;
+  readonly deliveries: Deliveries | undefined;
+}
+
+/** Knows how long the calls of one circuit normally take in this process. */
+export class HangRule {
+  /** The number of successes so far. */
+  successes = 0;
+  /** The longest successes of this period and of the previous one. */
+  private longest = 0;
+  private earlier = 0;
+  /** Only a success begins a period, so an outage erases none. */
+  private periodUntil = -Infinity;
+  private groupUntil = -Infinity;
+
+  noteSuccess(took: number, now: number): void {
+    this.successes++;
+    if (now >= this.periodUntil)
+      [this.earlier, this.longest, this.periodUntil] = [this.longest, 0, now + PERIOD];
+    if (took > this.longest) this.longest = took;
+  }
+
+  /** Whether a call that is cancelled now is a timeout. No call may have succeeded since it began. */
+  counts({ began, timeout, deliveries }: Cancelled, now: number): boolean {
+    const { firstAt = began, lastAt = began, longestGap = 0 } = deliveries ?? {};
+    const normal = this.successes > 0 ? Math.max(this.longest, this.earlier) : timeout / 2;
+    const limit = Math.max(SHORTEST_HANG, 2 * Math.max(normal, firstAt - began, longestGap));
+    if (now - lastAt <= limit || now < this.groupUntil) return false;
+    this.groupUntil = now + GROUP_TIME;
+    return true;
+  }
+}

@@ -1,0 +1,73 @@
+/** Judges the responses that `guardFetch` gets, and those that a guarded function returns. */
+
+import { attempt } from "../base/errors.js";
+import { asObject, field, stored } from "../base/fields.js";
+import { isStatus } from "./blame.js";
+import type { Stated } from "./classifier.js";
+import { findFacts } from "./facts.js";
+import { header } from "./link.js";
+import { parseRetryAfter } from "./retry-after.js";
+
+/** Libraries that answer with plain objects have no type but the set of their fields. */
+const SHAPES = [
+  ["status", "statusText", "headers", "config", "data"], // axios
+  ["statusCode", "headers", "trailers", "body"], // undici.request
+  ["statusCode", "rawHeaders", "httpVersion"], // node:http and got
+  ["status", "statusText", "error", "count", "data"], // Supabase
+] as const;
+
+export interface Head {
+  readonly status: number;
+  readonly headers: object;
+}
+
+export interface ResultFailure extends Stated {
+  readonly text: string;
+}
+
+/** A failure, the status of a 4xx that counts as a success, or undefined for any other success. */
+export type Judgement = ResultFailure | number | undefined;
+
+/** What the judgement of a response needs to know about its circuit. */
+export interface ResponseRules {
+  /** The cluster wants the load, as for an adaptive circuit. */
+  readonly report: { readonly load: boolean };
+  readonly view: { readonly classes: { counts(errorClass: string): boolean } };
+}
+
+/** The head of a result that is a response with a status from 400. No getter of the program runs. */
+export function failedHeadOf(result: object): Head | undefined {
+  try {
+    if (!("status" in result || "statusCode" in result)) return undefined;
+    const isOfFetch = (result as { [Symbol.toStringTag]?: unknown })[Symbol.toStringTag] === "Response";
+    const shape = SHAPES.find((names) => names.every((name) => name in result));
+    const status = isOfFetch ? field(result, "status") : shape && stored(result, shape[0]);
+    if (!isStatus(status) || status < 400) return undefined;
+    return { status, headers: asObject(field(result, "headers")) ?? {} };
+  } catch {
+    // The result is a proxy.
+    return undefined;
+  }
+}
+
+export function hasFailureStatus({ status }: Pick<Head, "status">): boolean {
+  return status === 429 || status >= 500;
+}
+
+/** The judgement without a rule of the program. */
+export function judgeResponse({ status, headers }: Head, { report, view }: ResponseRules): Judgement {
+  if (hasFailureStatus({ status })) return failureOf({ status, headers });
+  if (status < 400) return undefined;
+  const isThrottled = status === 403 && report.load && findFacts({ headers }).retry_after_ms !== undefined;
+  // Only the facts have the time, so that `honorRetryAfter` does not open the circuit for it.
+  return isThrottled || view.classes.counts(`${status}`) ? describe({ status, headers }) : status;
+}
+
+export function failureOf({ status, headers }: Head): ResultFailure {
+  const retryAfter = attempt(() => parseRetryAfter(header(headers, "retry-after"), header(headers, "date")));
+  return { ...describe({ status, headers }), retryAfter };
+}
+
+function describe(response: Head): ResultFailure {
+  return { text: `HTTP status ${response.status}`, errorClass: `${response.status}`, response };
+}
