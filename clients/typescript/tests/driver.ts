@@ -15,9 +15,6 @@ import {
   RejectedError,
 } from "../src/index.js";
 
-/** The driver states the message of this error as the reason. */
-class StatedError extends Error {}
-
 /** Each command has some of these fields. */
 interface Command {
   op: string;
@@ -63,7 +60,8 @@ function create(command: Command): void {
     unreachableAfter: command.unreachable_after_ms,
     onUnreachable: command.on_unreachable,
     dropLimit: command.drop_limit_ms,
-    reason: (error) => (error instanceof StatedError ? error.message : undefined),
+    // The scenarios look for the text of an error, unless they set the variable.
+    reasons: process.env.BRAMA_REASONS ? undefined : "text",
     onCall: (_circuit, outcome) => hooks[outcome]++,
     onConnectivity: (online) => hooks.connectivity.push(online),
   });
@@ -96,8 +94,8 @@ async function makeCalls(command: Command): Promise<object> {
   const work = async (signal: AbortSignal | undefined, letter: string, isOuter: boolean): Promise<void> => {
     counts.admitted++;
     if (takes_ms) await sleep(takes_ms, undefined, { signal });
-    if (isOuter) await breaker.fire(letter, false).catch(() => Promise.reject(new StatedError(error)));
-    if (letter === "f") throw new StatedError(error);
+    if (isOuter) await breaker.fire(letter, false).catch(() => Promise.reject(new Error(error)));
+    if (letter === "f") throw new Error(error);
   };
   const options = { client, name: name.identifier, scope: name.scope, timeout: timeout_ms ?? 1e9 };
   const breaker: CircuitBreaker<[string, boolean], void> = takes_ms

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -111,6 +112,8 @@ func (d *driver) run(ctx context.Context, c *command) (result answer, err error)
 			Standalone: c.Standalone, OnUnreachable: c.OnUnreachable, Timeout: 30 * time.Second,
 			ReportInterval: c.ReportInterval.duration(), AcquireTimeout: c.AcquireTimeout.duration(),
 			UnreachableAfter: c.UnreachableAfter.duration(), DropLimit: c.DropLimit.duration(),
+			// The scenarios look for the text of an error, unless they set the variable.
+			Reasons: cmp.Or(brama.Reasons(os.Getenv("BRAMA_REASONS")), brama.ReasonsText),
 			OnCall: func(_ *brama.Circuit, outcome brama.Outcome, _ time.Duration) {
 				d.mu.Lock()
 				defer d.mu.Unlock()
@@ -271,7 +274,7 @@ func work(ctx context.Context, letter rune, c *command) error {
 		}
 	}
 	if letter == 'f' {
-		return &brama.Failure{Reason: c.Error}
+		return errors.New(c.Error)
 	}
 	return nil
 }
