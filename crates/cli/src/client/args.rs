@@ -11,7 +11,7 @@ use brama_core::status::condition::Condition;
 use brama_policy_file::{Source, Written};
 use brama_proto::convert::has_months;
 pub(crate) use brama_proto::convert::{parse_mode, parse_state};
-use brama_proto::{convert, v1};
+use brama_proto::v1;
 use clap::{Args, ValueEnum};
 
 use crate::exit::{CommandError, ExitCode};
@@ -65,13 +65,6 @@ pub(crate) struct ConditionArgs {
     /// Only circuits in this condition: down, limited, failing, forced or healthy; may be repeated
     #[arg(long = "condition", value_name = "CONDITION", value_parser = parse_condition, value_delimiter = ',')]
     pub(crate) conditions: Vec<Condition>,
-}
-
-impl ConditionArgs {
-    /// Nodes already select, but those before 0.10.0 ignore conditions.
-    pub(crate) fn selects(&self, circuit: &v1::Circuit) -> bool {
-        self.conditions.is_empty() || self.conditions.contains(&convert::condition_of(circuit))
-    }
 }
 
 /// Conditions as a request has them.

@@ -72,9 +72,6 @@ pub(crate) struct Connection {
     /// The index of the endpoint to try first: the one that responded last.
     #[arg(skip)]
     preferred: Cell<usize>,
-    /// Whether the node of the last change has ignored a feature, with a warning.
-    #[arg(skip)]
-    has_ignored: Cell<bool>,
 }
 
 /// The result of sending a request to one node.
@@ -144,11 +141,6 @@ impl Connection {
         self.first_success(deadline, false, attempt).await
     }
 
-    /// Whether the node of the last change has ignored a part of it, with a warning.
-    pub(crate) fn has_ignored(&self) -> bool {
-        self.has_ignored.get()
-    }
-
     /// Sends a change to a node that is in contact with a majority.
     async fn send_change<Q: Rpc>(
         &self,
@@ -173,8 +165,6 @@ impl Connection {
             })?;
             if let Some(status) = &status {
                 features::check(features, status)?;
-                let is_ignored = |feature: &Feature| !feature.is_known_to(status);
-                self.has_ignored.set(features.iter().any(is_ignored));
             }
             let remaining = deadline.saturating_duration_since(Instant::now());
             let timeout = match idempotency {

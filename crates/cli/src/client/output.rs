@@ -38,8 +38,7 @@ pub(crate) fn print_policy(out: &mut impl Write, policy: &v1::EffectivePolicy) -
     print_policy_with_origins(out, policy, &[])
 }
 
-/// As [`print_policy`], with the layer of each value and what it hides. Nodes before 0.8 send no
-/// `origins`.
+/// As [`print_policy`], with the layer of each value and what it hides.
 pub(crate) fn print_policy_with_origins(
     out: &mut impl Write,
     policy: &v1::EffectivePolicy,
@@ -90,7 +89,7 @@ pub(crate) fn print_table<const N: usize>(
 }
 
 /// A table of circuits. A terminal gets the [rows](circuit_rows) of `top`. Other readers get one
-/// line for each circuit, in which the columns of earlier releases keep their places.
+/// line for each circuit, whose columns keep their places for scripts.
 #[derive(Default)]
 pub(crate) struct CircuitTable {
     rows: Vec<[String; 9]>,

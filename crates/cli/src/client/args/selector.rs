@@ -1,7 +1,5 @@
 //! Applies and shows the selectors of `--select` and `--bind`.
 
-use std::collections::BTreeMap;
-
 use brama_core::selector::Pattern;
 pub(crate) use brama_proto::convert::parse_selector;
 use brama_proto::convert::selector_text;
@@ -26,46 +24,24 @@ pub(crate) fn parse_standing_selector(text: &str) -> Result<v1::Selector, String
     ))
 }
 
-/// Whether the circuit matches. Nodes already select, but those of older versions ignore selectors.
+/// Whether the name, the metadata, the state and the mode of the circuit match. Nodes select the
+/// circuits that exist, so this is for those that the cleanup has removed.
 pub(crate) fn selects_circuit(selector: &v1::Selector, circuit: &v1::Circuit) -> bool {
-    let mode = circuit
-        .mode
-        .as_ref()
-        .map_or(v1::Mode::Normal, v1::ModeStatus::mode);
-    selects(
-        selector,
-        circuit.name.as_ref(),
-        &circuit.metadata,
-        &[circuit.state()],
-    ) && (selector.modes.is_empty() || selector.modes().any(|each| each == mode))
-}
-
-/// Whether the event is about a circuit that matches, or about all circuits.
-pub(crate) fn selects_event(selector: &v1::Selector, event: &v1::Event) -> bool {
-    let states = [event.previous_state(), event.new_state()];
-    selects(selector, event.name.as_ref(), &event.metadata, &states)
-}
-
-fn selects(
-    selector: &v1::Selector,
-    name: Option<&v1::CircuitName>,
-    metadata: &BTreeMap<String, String>,
-    states: &[v1::State],
-) -> bool {
-    let Some(name) = name else { return true };
+    let Some(name) = &circuit.name else { return true };
     let matches = |pattern: &String, text: &str| Pattern::new(pattern).matches(text);
     let scope_matches = |pattern: &String| match &name.scope {
         Some(scope) => !pattern.is_empty() && matches(pattern, scope),
         None => pattern.is_empty(),
     };
-    let value_matches = |(key, pattern)| metadata.get(key).is_some_and(|value| matches(pattern, value));
+    let identifier_matches = |pattern: &String| matches(pattern, &name.identifier);
+    let value_matches =
+        |(key, pattern)| (circuit.metadata.get(key)).is_some_and(|value| matches(pattern, value));
+    let mode = (circuit.mode.as_ref()).map_or(v1::Mode::Normal, v1::ModeStatus::mode);
     selector.scope.as_ref().is_none_or(scope_matches)
-        && selector
-            .identifier
-            .as_ref()
-            .is_none_or(|pattern| matches(pattern, &name.identifier))
+        && selector.identifier.as_ref().is_none_or(identifier_matches)
         && selector.metadata.iter().all(value_matches)
-        && (selector.states.is_empty() || selector.states().any(|state| states.contains(&state)))
+        && (selector.states.is_empty() || selector.states().any(|each| each == circuit.state()))
+        && (selector.modes.is_empty() || selector.modes().any(|each| each == mode))
 }
 
 /// The pattern that matches only this text.
@@ -93,17 +69,14 @@ pub(crate) fn no_match(selector: &v1::Selector) -> CommandError {
 mod tests {
     use super::*;
 
-    /// As for a node that ignores selectors.
     #[test]
-    fn circuits_and_events_are_selected_by_all_conditions() {
-        let name = v1::CircuitName {
-            scope: Some("shop".into()),
-            identifier: "payment_api".into(),
-        };
-        let metadata: BTreeMap<String, String> = [("team".into(), "pay".into())].into();
+    fn a_circuit_is_selected_by_all_conditions() {
         let circuit = v1::Circuit {
-            name: Some(name.clone()),
-            metadata: metadata.clone(),
+            name: Some(v1::CircuitName {
+                scope: Some("shop".into()),
+                identifier: "payment_api".into(),
+            }),
+            metadata: [("team".into(), "pay".into())].into(),
             state: v1::State::Open.into(),
             mode: Some(v1::ModeStatus {
                 mode: v1::Mode::ForcedOpen.into(),
@@ -111,36 +84,18 @@ mod tests {
             }),
             ..Default::default()
         };
-        let event = v1::Event {
-            name: Some(name),
-            metadata,
-            previous_state: v1::State::Closed.into(),
-            new_state: v1::State::Open.into(),
-            ..Default::default()
-        };
-        for (text, has_circuit, has_event) in [
-            ("all", true, true),
-            (
-                "scope=sh*,name=payment_*,metadata.team=pay,state=open",
-                true,
-                true,
-            ),
-            ("no-scope", false, false),
-            ("name=payment", false, false),
-            ("metadata.tier=*", false, false),
-            ("state=closed", false, true),
-            ("state=half-open", false, false),
-            ("mode=normal", false, true),
-            ("mode=normal,mode=forced_open", true, true),
+        for (text, is_selected) in [
+            ("all", true),
+            ("scope=sh*,name=payment_*,metadata.team=pay,state=open", true),
+            ("no-scope", false),
+            ("name=payment", false),
+            ("metadata.tier=*", false),
+            ("state=closed", false),
+            ("mode=normal", false),
+            ("mode=normal,mode=forced_open", true),
         ] {
             let selector = parse_selector(text).unwrap();
-            assert_eq!(selects_circuit(&selector, &circuit), has_circuit, "{text}");
-            assert_eq!(selects_event(&selector, &event), has_event, "{text}");
+            assert_eq!(selects_circuit(&selector, &circuit), is_selected, "{text}");
         }
-        let selector = parse_selector("name=x").unwrap();
-        assert!(
-            selects_event(&selector, &v1::Event::default()),
-            "about all circuits"
-        );
     }
 }

@@ -9,7 +9,7 @@ use clap::{ArgGroup, Args, ValueEnum};
 use v1::bulk_request::Action;
 
 use super::bulk::{BulkArgs, Target, TargetArgs};
-use super::limits;
+use super::{class_rules, limits};
 use crate::client::args::caller::{CallerArgs, origin};
 use crate::client::args::policy_flags::PolicyArgs;
 use crate::client::args::{
@@ -68,7 +68,7 @@ pub(crate) struct Unregister {
     caller: CallerArgs,
     #[command(flatten)]
     bulk: BulkArgs,
-    /// With --select: also remove circuits that are not closed or have a mode
+    /// With --select: also remove circuits that are not closed, or have an incident or a mode
     #[arg(long, help_heading = "Several circuits")]
     force: bool,
     #[command(flatten)]
@@ -220,9 +220,7 @@ pub(crate) async fn register(args: Register) -> CommandResult {
     let is_stored = response.note.as_ref().is_none_or(|note| note.kind == "hidden");
     let done = match (response.created, args.if_exists) {
         (true, _) => "registered",
-        (false, None) if is_stored && !args.connection.has_ignored() => {
-            "already exists, policy follows the deployment"
-        }
+        (false, None) if is_stored => "already exists, policy follows the deployment",
         (false, Some(IfExists::Update)) => "already exists, policy and metadata updated",
         (false, _) => "already exists, unchanged",
     };
@@ -278,6 +276,7 @@ pub(crate) async fn configure(args: Configure) -> CommandResult {
             let problem = "nothing to change: add policy options, such as --expiry 30s, or --clear";
             return Err(CommandError::usage(problem));
         }
+        class_rules::check_selected(&args.connection, &policy).await?;
         let action = Action::Configure(v1::BulkConfigure {
             policy: Some(policy),
             clear,
@@ -303,6 +302,7 @@ pub(crate) async fn configure(args: Configure) -> CommandResult {
         if_revision: args.if_revision,
         release: args.release,
     };
+    class_rules::check_configure(&args.connection, &request).await?;
     let response = args.connection.call(request.clone()).await?;
     policy_notes::hidden(&response.hidden);
     if args.connection.json {

@@ -316,7 +316,7 @@ fn print_status(out: &mut impl Write, nodes: &[NodeStatus<'_>], with_id: bool) -
             status.state_hash.clone(),
             compared_at(status),
             status.subscribers.to_string(),
-            format!("{} (level {})", status.version, newest_level(status)),
+            format!("{} (level {})", status.version, status.newest_feature_level),
         ]);
     }
     for line in format::table_lines(&table) {
@@ -373,18 +373,13 @@ fn print_unprotected(out: &mut impl Write, nodes: &[NodeStatus<'_>]) -> CommandR
 /// Describes the cluster's feature level, and whether it can be raised.
 fn feature_level(status: &v1::ClusterStatusResponse, nodes: &[NodeStatus<'_>]) -> String {
     let level = status.feature_level.max(1);
-    let supported = nodes.iter().map(|(_, status)| newest_level(status)).min();
+    let supported = nodes.iter().map(|(_, status)| status.newest_feature_level).min();
     match supported {
         Some(supported) if supported > level => format!(
             "feature level {level}; all nodes that responded support level {supported}: `brama cluster upgrade` enables it"
         ),
         _ => format!("feature level {level}"),
     }
-}
-
-/// The newest feature level that a node supports. Nodes of the first release do not send it.
-fn newest_level(status: &v1::ClusterStatusResponse) -> u32 {
-    status.newest_feature_level.max(1)
 }
 
 /// The newest log index at which this node compared its state with another node.

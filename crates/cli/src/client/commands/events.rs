@@ -14,7 +14,7 @@ use clap::Args;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Request, Streaming};
 
-use crate::client::args::selector::{no_match, parse_standing_selector, selects_circuit, selects_event};
+use crate::client::args::selector::{no_match, parse_standing_selector};
 use crate::client::connection::{Connection, MAX_MESSAGE_BYTES, errors};
 use crate::client::lookup::{hosts, names};
 use crate::client::output::json::print_json;
@@ -223,17 +223,11 @@ async fn print_events(
         let mut message = Some(first);
         while let Some(next) = message {
             request.from = Some(From::After(next.cursor.clone()));
-            let is_selected = match (&request.selector, &next.message) {
-                (Some(selector), Some(Subscribed::Event(event))) => selects_event(selector, event),
-                _ => true,
-            };
             let hosts = match &next.message {
-                Some(Subscribed::Event(event)) if is_selected && !printer.json => {
-                    hosts::hosts_of(connection, event).await
-                }
+                Some(Subscribed::Event(event)) if !printer.json => hosts::hosts_of(connection, event).await,
                 _ => Vec::new(),
             };
-            if is_selected && printer.message(&next, &hosts)? {
+            if printer.message(&next, &hosts)? {
                 return Ok(());
             }
             without_quorum_since = match &next.message {
@@ -283,12 +277,7 @@ async fn read_circuits(
         while let Some(next) = message {
             match next.message {
                 Some(Watched::Snapshot(part)) => circuits.extend(part.circuits),
-                Some(Watched::Synced(_)) => {
-                    if let Some(selector) = &request.selector {
-                        circuits.retain(|circuit| selects_circuit(selector, circuit));
-                    }
-                    return Ok((circuits, next));
-                }
+                Some(Watched::Synced(_)) => return Ok((circuits, next)),
                 _ => {}
             }
             let next = timeout(connection.timeout, next_message(&mut stream)).await;

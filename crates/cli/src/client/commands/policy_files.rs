@@ -149,13 +149,8 @@ pub(crate) async fn diff(args: Diff) -> CommandResult {
         all.unchanged += part.unchanged;
         all.entries.extend(part.entries);
         match (&mut all.effects, part.effects) {
-            (_, None) if args.fail_on_manual => {
-                let text = "--fail-on-manual needs nodes of 0.9.0 or later";
-                return Err(CommandError::new(ExitCode::General, text));
-            }
             (Some(all), Some(part)) => effects::add_part(all, part),
-            (all @ None, part) if skipped == 0 => *all = part,
-            (all, _) => *all = None,
+            (all, part) => *all = part,
         }
     }
     pruning::check(&all.entries, &unread)?;

@@ -8,7 +8,7 @@ use clap::Args;
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::kept;
-use crate::client::args::selector::{no_match, parse_selector, selects_circuit};
+use crate::client::args::selector::{no_match, parse_selector};
 use crate::client::args::{
     ConditionArgs, ConsistencyArg, NameArg, condition_numbers, parse_consistency, parse_state, require_field,
 };
@@ -270,7 +270,7 @@ pub(crate) async fn list(args: List) -> CommandResult {
     let read_traffic = async {
         match args.connection.json {
             true => Default::default(),
-            // Nodes before 0.7 have none.
+            // The list is of use without it.
             false => args.connection.call(traffic).await.unwrap_or_default(),
         }
     };
@@ -279,10 +279,6 @@ pub(crate) async fn list(args: List) -> CommandResult {
     let mut json = JsonPages::default();
     let mut is_empty = true;
     loop {
-        if let Some(selector) = &args.select {
-            page.circuits.retain(|circuit| selects_circuit(selector, circuit));
-        }
-        page.circuits.retain(|circuit| args.condition.selects(circuit));
         is_empty &= page.circuits.is_empty();
         if args.connection.json {
             json.print(page.circuits).await?;

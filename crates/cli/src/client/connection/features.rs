@@ -9,7 +9,7 @@ use std::any::Any;
 use brama_core::FeatureLevel;
 use brama_proto::{convert, v1};
 
-use crate::exit::{CommandError, CommandResult, eprint_line};
+use crate::exit::{CommandError, CommandResult};
 
 /// A part of a request that nodes know from some feature level on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,120 +18,57 @@ pub(super) struct Feature {
     level: FeatureLevel,
 }
 
-/// The request works without it, as it does in a cluster below its level.
-const FOLLOW_DEPLOYMENT: Feature = eighth("--follow-deployment");
-
-const SELECT_UNUSED: Feature = Feature {
-    name: "a selector with condition or idle",
-    level: FeatureLevel::ELEVENTH,
-};
-
-const SELECT_REMOVABLE: Feature = twelfth("a selector with removable");
-
-const fn twelfth(name: &'static str) -> Feature {
-    Feature {
-        name,
-        level: FeatureLevel::TWELFTH,
-    }
-}
-
-const fn eighth(name: &'static str) -> Feature {
-    Feature {
-        name,
-        level: FeatureLevel::EIGHTH,
-    }
-}
-
-const fn ninth(name: &'static str) -> Feature {
-    Feature {
-        name,
-        level: FeatureLevel::NINTH,
-    }
-}
-
 impl Feature {
     /// Whether the node with this status knows the feature. The level of its cluster does not
     /// decide, because a node can learn of an upgrade late.
-    pub(super) fn is_known_to(self, node: &v1::ClusterStatusResponse) -> bool {
+    fn is_known_to(self, node: &v1::ClusterStatusResponse) -> bool {
         self.level <= FeatureLevel::from_number(node.newest_feature_level)
     }
 }
 
 /// The features that a request uses.
 pub(super) fn of(request: &dyn Any) -> Vec<Feature> {
-    let mut features = Vec::new();
-    let mut add = |is_used: bool, feature| features.extend(is_used.then_some(feature));
-    let (mut policy, mut selector) = (None, None);
-    let previewed = request.downcast_ref::<v1::PreviewBulkRequest>();
-    let previewed = previewed.and_then(|preview| preview.command.as_ref());
-    if let Some(register) = request.downcast_ref::<v1::RegisterRequest>() {
-        policy = register.policy.as_ref();
-        add(register.deployment.is_some(), FOLLOW_DEPLOYMENT);
-    } else if let Some(configure) = request.downcast_ref::<v1::ConfigureRequest>() {
-        policy = configure.policy.as_ref();
-        add(configure.release, eighth("--release"));
-        add(configure.manual_only, ninth("--clear-manual"));
-    } else if let Some(bulk) = request.downcast_ref::<v1::BulkRequest>().or(previewed) {
-        if let Some(v1::bulk_request::Action::Configure(configure)) = &bulk.action {
-            policy = configure.policy.as_ref();
-            add(configure.manual_only, ninth("--clear-manual"));
-        }
-        add(bulk.unregister.is_some(), eighth("unregister --select"));
-        selector = bulk.selector.as_ref();
-    } else if let Some(list) = request.downcast_ref::<v1::ListRequest>() {
-        selector = list.selector.as_ref();
-    } else if let Some(put) = request.downcast_ref::<v1::PutProfileRequest>() {
-        policy = put.profile.as_ref().and_then(|profile| profile.policy.as_ref());
-    } else if let Some(trial) = request.downcast_ref::<v1::TryPolicyRequest>() {
-        policy = trial.policy.as_ref();
-    } else if let Some(token) = request.downcast_ref::<v1::CreateTokenRequest>() {
-        add(token.max_circuits.is_some(), eighth("--max-circuits"));
-        add(token.max_streams.is_some(), eighth("--max-streams"));
-    } else if let Some(webhook) = request.downcast_ref::<v1::AddWebhookRequest>() {
-        add(webhook.min_duration_ms > Some(0), eighth("--min-duration"));
-        add(webhook.routing_key.is_some(), eighth("--routing-key"));
-        add(webhook.resolve_after_ms.is_some(), ninth("--resolve-after"));
-    } else {
-        add(request.is::<v1::SetLimitsRequest>(), eighth("a change of limits"));
-        add(request.is::<v1::ExportPoliciesRequest>(), eighth("export"));
-        add(request.is::<v1::ListKeptRequest>(), twelfth("--kept"));
-        add(request.is::<v1::DiffPoliciesRequest>(), eighth("diff"));
-        add(request.is::<v1::ApplyPoliciesRequest>(), eighth("apply"));
-    }
-    add(
-        selector.is_some_and(|selector| !selector.conditions.is_empty() || selector.idle_ms > 0),
-        SELECT_UNUSED,
-    );
-    add(
-        selector.is_some_and(|selector| selector.removable),
-        SELECT_REMOVABLE,
-    );
     // The node explains an invalid policy.
-    let policy = convert::policy(policy.cloned()).unwrap_or_default();
+    let policy = convert::policy(policy_of(request).cloned()).unwrap_or_default();
     let option = convert::newest_option(&policy).filter(|option| option.level > FeatureLevel::FIRST);
-    features.extend(option.map(|option| Feature {
+    Vec::from_iter(option.map(|option| Feature {
         name: option.name,
         level: option.level,
-    }));
-    features
+    }))
+}
+
+/// The policy that a request sets or tries.
+fn policy_of(request: &dyn Any) -> Option<&v1::Policy> {
+    if let Some(register) = request.downcast_ref::<v1::RegisterRequest>() {
+        register.policy.as_ref()
+    } else if let Some(configure) = request.downcast_ref::<v1::ConfigureRequest>() {
+        configure.policy.as_ref()
+    } else if let Some(preview) = request.downcast_ref::<v1::PreviewBulkRequest>() {
+        policy_of(preview.command.as_ref()?)
+    } else if let Some(bulk) = request.downcast_ref::<v1::BulkRequest>() {
+        match bulk.action.as_ref()? {
+            v1::bulk_request::Action::Configure(configure) => configure.policy.as_ref(),
+            _ => None,
+        }
+    } else if let Some(put) = request.downcast_ref::<v1::PutProfileRequest>() {
+        put.profile.as_ref()?.policy.as_ref()
+    } else {
+        request.downcast_ref::<v1::TryPolicyRequest>()?.policy.as_ref()
+    }
 }
 
 /// Fails if the node with this status does not know one of the features.
 pub(super) fn check(features: &[Feature], node: &v1::ClusterStatusResponse) -> CommandResult {
-    for feature in features.iter().filter(|feature| !feature.is_known_to(node)) {
-        let (name, needed) = (feature.name, feature.level);
-        let found = FeatureLevel::from_number(node.feature_level);
-        let problem = format!("{name} needs feature level {needed}, and the cluster has {found}");
-        let advice = format!(
-            "run `brama cluster upgrade` when all nodes run {}",
-            needed.release()
-        );
-        if *feature != FOLLOW_DEPLOYMENT {
-            return Err(CommandError::usage(problem).with_hint(advice));
-        }
-        eprint_line(&format!("warning: {problem}, so it has no effect: {advice}"));
-    }
-    Ok(())
+    let Some(Feature { name, level }) = features.iter().find(|feature| !feature.is_known_to(node)) else {
+        return Ok(());
+    };
+    let found = FeatureLevel::from_number(node.feature_level);
+    let problem = format!("{name} needs feature level {level}, and the cluster has {found}");
+    let advice = format!(
+        "run `brama cluster upgrade` when all nodes run {}",
+        level.release()
+    );
+    Err(CommandError::usage(problem).with_hint(advice))
 }
 
 #[cfg(test)]
@@ -162,20 +99,6 @@ mod tests {
     }
 
     #[test]
-    fn no_selector_goes_to_a_node_that_would_select_too_much() {
-        for (text, is_known) in [
-            ("idle=1h", false),
-            ("condition=down", false),
-            ("state=open", true),
-        ] {
-            let bulk = message!(BulkRequest {
-                selector: convert::parse_selector(text).ok()
-            });
-            assert_eq!((passes(&bulk, 10), passes(&bulk, 11)), (is_known, true), "{text}");
-        }
-    }
-
-    #[test]
     fn no_request_goes_to_a_node_that_would_ignore_a_part_of_it() {
         let configure = v1::bulk_request::Action::Configure(message!(BulkConfigure {
             policy: adaptive(true)
@@ -186,14 +109,13 @@ mod tests {
         let profile = message!(Profile {
             policy: adaptive(true)
         });
-        let requests: [&dyn Any; 10] = [
+        let requests: [&dyn Any; 6] = [
             &message!(RegisterRequest {
                 policy: adaptive(true)
             }),
             &message!(ConfigureRequest {
                 policy: adaptive(true)
             }),
-            &message!(ConfigureRequest { release: true }),
             &message!(TryPolicyRequest {
                 policy: adaptive(true)
             }),
@@ -204,13 +126,6 @@ mod tests {
                 command: Some(bulk.clone())
             }),
             &bulk,
-            &message!(CreateTokenRequest {
-                max_circuits: Some(5)
-            }),
-            &message!(AddWebhookRequest {
-                min_duration_ms: Some(1000)
-            }),
-            &v1::ApplyPoliciesRequest::default(),
         ];
         for (n, request) in requests.into_iter().enumerate() {
             assert_eq!(
@@ -222,20 +137,10 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_works_without_its_newer_part_passes() {
-        let follows = Some(v1::Deployment::default());
-        assert!(passes(&message!(RegisterRequest { deployment: follows }), 7));
-        assert!(passes(
-            &message!(RegisterRequest {
-                policy: adaptive(false)
-            }),
-            7
-        ));
-        assert!(passes(
-            &message!(AddWebhookRequest {
-                min_duration_ms: Some(0)
-            }),
-            7
-        ));
+    fn an_option_with_its_built_in_value_passes() {
+        let register = message!(RegisterRequest {
+            policy: adaptive(false)
+        });
+        assert!(passes(&register, 7));
     }
 }

@@ -195,8 +195,6 @@ fn readings(typed: &v1::CircuitName) -> Vec<v1::CircuitName> {
 async fn other_scopes(connection: &Connection, typed: &v1::CircuitName) -> Option<String> {
     let identifier = unescape(&typed.identifier);
     let request = v1::ListRequest {
-        // Older nodes ignore the selector.
-        identifier_prefix: identifier.clone(),
         selector: Some(v1::Selector {
             identifier: Some(selector::literal(&identifier)),
             ..Default::default()
@@ -206,7 +204,7 @@ async fn other_scopes(connection: &Connection, typed: &v1::CircuitName) -> Optio
     };
     let page = timeout(HINT_TIMEOUT, connection.call(request)).await.ok()?.ok()?;
     let names = page.circuits.into_iter().filter_map(|circuit| circuit.name);
-    let mut names = names.filter(|name| name.identifier == identifier && name != typed);
+    let mut names = names.filter(|name| name != typed);
     let mut choices: Vec<_> = names
         .by_ref()
         .take(MAX_SCOPES)

@@ -159,9 +159,7 @@ fn print_remarks(response: &v1::ApplyPoliciesResponse, with_manual: bool) {
             eprint_line(&format!("note: {}: {}", subject(entry), hidden.text));
         }
     }
-    let Some(effects) = &response.effects else {
-        return eprint_line("note: this node is older than 0.9.0, and does not tell the effects on circuits");
-    };
+    let Some(effects) = &response.effects else { return };
     let manual = with_manual.then(|| effects::manual_notes(effects, &response.entries));
     for note in manual
         .into_iter()

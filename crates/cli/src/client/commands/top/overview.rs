@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use brama_core::status::condition::Condition;
 use brama_proto::v1;
-use futures::future::{join, join_all, try_join};
+use futures::future::{join, join_all};
 
 use super::args::Top;
 use super::nodes;
@@ -44,7 +44,6 @@ impl Overview {
             let text = format!("no majority: circuits are as node {id} last knew them, and cannot change");
             warnings.insert(0, text);
         }
-        // Nodes before 0.7 have no traffic.
         let traffic = traffic.unwrap_or_else(|error| {
             let message = error.message.unwrap_or_default();
             warnings.push(format!(
@@ -57,7 +56,6 @@ impl Overview {
         head.extend(format::table_lines(&nodes::table(&nodes)));
         head.push(String::new());
         let mut rows = rows(&page, &traffic);
-        rows.retain(|row| args.condition.selects(row.circuit));
         // Stable: rows that are equally bad keep their order.
         rows.sort_by_key(|row| (row.condition(), std::cmp::Reverse(badness(row))));
         let has_suspensions =
@@ -158,47 +156,10 @@ async fn list(args: &Top, consistency: ConsistencyArg) -> Result<v1::ListRespons
     };
     let wanted = wanted(args);
     let mut page = read(&wanted).await?;
-    if page
-        .circuits
-        .iter()
-        .any(|circuit| circuit.condition() == v1::Condition::Unspecified)
-    {
-        return list_by_state(args, consistency).await;
-    }
     // A page is in the order of the names, and must not hide the worst circuits.
     if !page.next_page_token.is_empty() && wanted.len() > 1 {
         page.circuits.extend(read(&wanted[..1]).await?.circuits);
     }
-    Ok(page)
-}
-
-/// For nodes before 0.10.0: the circuits that are not closed, or have a mode.
-async fn list_by_state(args: &Top, consistency: ConsistencyArg) -> Result<v1::ListResponse, CommandError> {
-    let unhealthy = v1::ListRequest {
-        scope: args.scope.clone(),
-        states: vec![v1::State::Open.into(), v1::State::HalfOpen.into()],
-        page_size: MAX_CIRCUITS,
-        consistency: Some(consistency.to_proto()),
-        ..Default::default()
-    };
-    let modes = [v1::Mode::ForcedClosed, v1::Mode::MetricsOnly];
-    let closed_by_mode = v1::ListRequest {
-        states: vec![v1::State::Closed.into()],
-        selector: Some(v1::Selector {
-            modes: modes.map(Into::into).into(),
-            ..Default::default()
-        }),
-        ..unhealthy.clone()
-    };
-    let connection = &args.connection;
-    let (mut page, closed) = try_join(connection.call(unhealthy), connection.call(closed_by_mode)).await?;
-    // Older nodes do not know selectors, and return all closed circuits.
-    let mut with_mode = closed.circuits;
-    with_mode.retain(|circuit| circuit.mode.is_some());
-    if !with_mode.is_empty() && page.next_page_token.is_empty() {
-        page.next_page_token = closed.next_page_token;
-    }
-    page.circuits.extend(with_mode);
     Ok(page)
 }
 
