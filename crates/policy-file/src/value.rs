@@ -312,16 +312,31 @@ fn window(item: &Item, source: Source) -> Result<Window, String> {
     }
 }
 
-/// `{ timeout = 3, 404 = "ignored" }`, `["timeout=3"]`, or `"timeout=3,404=ignored"`.
+/// The key of the table whose rules replace those of lower layers. A rule is never a table, so a
+/// class can have this name too.
+pub(crate) const ONLY: &str = "only";
+
+/// `{ timeout = 3, 404 = "ignored" }`, `["timeout=3"]`, `"timeout=3,404=ignored"`, or
+/// `{ only = { timeout = 3 } }`.
 fn classes(item: &Item, source: Source) -> Result<ClassRules, String> {
     const ALLOWED: &str = "rules such as { timeout = 3, 404 = \"ignored\" }, or \"none\"";
     let mut rules = ClassRules::new();
     if let Some(table) = item.as_table_like() {
+        if let Some(only) = table.get(ONLY).filter(|only| only.is_table_like()) {
+            if table.len() > 1 {
+                return Err(format!("has rules beside `{ONLY}`: move them into it"));
+            }
+            return classes(only, source).map(ClassRules::replacing);
+        }
         for (class, rule) in table.iter() {
             let rule = match rule.as_str().map(plain).as_deref() {
+                Some(NO_CLASSES) => {
+                    rules = rules.without(class);
+                    continue;
+                }
                 Some("ignored") => Ok(ClassRule::Ignored),
                 Some(OFF) => Ok(ClassRule::MaxAttempts(u32::MAX)),
-                _ => count(rule, ", or \"off\" or \"ignored\"").map(ClassRule::MaxAttempts),
+                _ => count(rule, ", or \"off\", \"ignored\" or \"none\"").map(ClassRule::MaxAttempts),
             };
             let in_class = |problem| format!("has a rule for \"{}\" that {problem}", excerpt(class));
             rules.insert(Name::new(class), rule.map_err(in_class)?);
@@ -336,14 +351,24 @@ fn classes(item: &Item, source: Source) -> Result<ClassRules, String> {
         None => (item.as_array()).and_then(|list| list.iter().map(toml_edit::Value::as_str).collect()),
     };
     for text in texts.ok_or_else(|| expected(item, ALLOWED))? {
-        let (class, rule) = parse_class_rule(text).ok_or_else(|| {
+        let removed = text
+            .rsplit_once('=')
+            .filter(|(_, rule)| rule.trim() == NO_CLASSES);
+        let removed = removed.map(|(class, _)| (Name::new(class.trim()), None));
+        let rule = || parse_class_rule(text).map(|(class, rule)| (class, Some(rule)));
+        let (class, rule) = removed.or_else(rule).ok_or_else(|| {
             format!(
-                "has \"{}\": write CLASS=N, CLASS=off or CLASS=ignored",
+                "has \"{}\": write CLASS=N, CLASS=off, CLASS=ignored or CLASS=none",
                 excerpt(text)
             )
         })?;
-        if rules.insert(class.clone(), rule).is_some() && source == Source::PolicyFile {
+        let is_repeated = rules.keys().chain(rules.removed()).any(|named| *named == class);
+        if is_repeated && source == Source::PolicyFile {
             return Err(format!("has two rules for \"{}\"", excerpt(&class)));
+        }
+        match rule {
+            Some(rule) => _ = rules.insert(class, rule),
+            None => rules = rules.without(&class),
         }
     }
     Ok(rules)
@@ -380,6 +405,7 @@ mod tests {
                 ],
             ),
             ("classes", &["'none'", "[]", "{}"]),
+            ("classes", &["{ a = 3, b = 'none' }", "['a=3', 'b=none']"]),
         ] {
             let meant = read(name, spellings[0], PolicyFile).unwrap();
             for spelling in spellings {

@@ -142,7 +142,10 @@ async fn slow_calls_and_error_classes_have_rules_of_their_own() {
         ("404".to_owned(), rule(Kind::Ignored(true))),
     ]);
     let policy = v1::Policy {
-        classes: Some(v1::ClassRules { rules }),
+        classes: Some(v1::ClassRules {
+            rules,
+            ..Default::default()
+        }),
         ..Default::default()
     };
     cluster.register(0, &classes, policy).await;
@@ -348,7 +351,7 @@ async fn events_say_who_changed_a_circuit() {
     cluster.stop().await;
 }
 
-/// Clients of earlier releases register their circuits at each start.
+/// Programs register their circuits at each start, also with stubs that lack newer options.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_registration_of_an_older_client_keeps_the_options_that_it_does_not_know() {
     let cluster = TestCluster::start().await;

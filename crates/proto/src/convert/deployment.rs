@@ -20,10 +20,6 @@
 //! the circuit pay has another policy: max_attempts is 5 (registered), and this program
 //! declares 10. An existing circuit keeps its policy. Change it with `brama configure`, or ...
 //! ```
-//!
-//! The *feature level* is the version of the rules and of the storage format that all nodes of the
-//! cluster have agreed to use. A newer option needs a higher level, so a cluster that is not
-//! upgraded yet cannot store it.
 
 use brama_core::command::{Command, Declare};
 use brama_core::limits::MAX_CALLER_BYTES;
@@ -83,12 +79,7 @@ pub fn policy_note(
         .or_else(|| why_kept(machine, name, declared, process));
     let kept = (refusal.as_ref()).map_or_else(Vec::new, |_| machine.code_differences(name, declared));
     let declared = Settings::from(declared.clone());
-    let differs = |field: &Field| {
-        kept.contains(field)
-            || declared
-                .value(*field)
-                .is_some_and(|value| Some(value) != effective.value(*field))
-    };
+    let differs = |field: &Field| kept.contains(field) || !declared.holds_in(*field, &effective);
     let differing: Vec<_> = Field::all().filter(differs).collect();
     if differing.is_empty() {
         return None;
@@ -213,8 +204,8 @@ fn why_kept(
         return Some(("kept", advice));
     };
     if !machine.feature_level().has_layers() {
-        let advice = "A policy follows deployments from feature level 8 on: run `brama cluster upgrade` when all \
-                      nodes run Brama 0.8.0 or later, then restart this program";
+        let advice = "A policy follows deployments from feature level 8 on: run `brama cluster upgrade`, then \
+                      restart this program";
         return Some(("feature_level", advice.to_owned()));
     }
     match machine.standing(name, process) {

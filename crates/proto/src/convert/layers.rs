@@ -95,17 +95,40 @@ pub(super) fn layer_value(layer: &Layer, field: Field) -> Option<v1::LayerValue>
 pub(super) fn origin(layers: &[Layer], effective: &Settings, field: Field) -> Option<v1::OptionOrigin> {
     // An end of the range of the expiry can have adapted, so the layer does not say the value.
     let value = field_text(effective, field)?;
-    let mut values = layers.iter().filter_map(|layer| layer_value(layer, field));
-    let first = values.next().unwrap_or_else(|| v1::LayerValue {
+    let values = layers
+        .iter()
+        .filter_map(|layer| Some((layer, layer_value(layer, field)?)));
+    let mut values = values.peekable();
+    // The rules of classes come from each layer down to the first that replaces the others.
+    let merges = |layer: &Layer| (layer.settings.class_rules(field)).is_some_and(|rules| !rules.replaces());
+    let mut is_merging = values.peek().is_some_and(|(layer, _)| merges(layer));
+    let first = values.next().map(|(_, first)| first);
+    let mut first = first.unwrap_or_else(|| v1::LayerValue {
         layer: "built_in".to_owned(),
         level: "cluster".to_owned(),
         source: "built in".to_owned(),
         ..Default::default()
     });
+    let mut hides = Vec::new();
+    for (layer, value) in values {
+        let mut rules = layer.settings.class_rules(field).into_iter().flatten();
+        let applied = effective.class_rules(field).filter(|_| is_merging);
+        if applied.is_some_and(|all| rules.any(|(class, rule)| all.get(class) == Some(rule))) {
+            first.source += &format!(", and {}", value.source);
+        }
+        let is_empty = layer
+            .settings
+            .class_rules(field)
+            .is_some_and(|rules| rules.is_empty());
+        if !is_merging || !(is_empty || layer.settings.holds_in(field, effective)) {
+            hides.push(value);
+        }
+        is_merging &= merges(layer);
+    }
     Some(v1::OptionOrigin {
         option: field.name().to_owned(),
         applies: Some(v1::LayerValue { value, ..first }),
-        hides: values.collect(),
+        hides,
     })
 }
 
@@ -144,8 +167,8 @@ fn adapted_origin(layers: &[Layer], effective: &Settings, field: Field) -> Optio
     })
 }
 
-/// An option that is newer than 0.8.0 has an entry only if a layer sets it. So programs for that
-/// release find each entry at its position.
+/// An option that needs a feature level above 8 has an entry only if a layer sets it. So the
+/// entries keep their positions, by which scripts find them.
 fn origins(layers: &[Layer], effective: &Settings) -> Vec<v1::OptionOrigin> {
     let is_newer = |field: Field| {
         OPTIONS
@@ -237,7 +260,7 @@ pub(super) fn hidden_by_hand(
     hand: &Settings,
     field: Field,
 ) -> Option<v1::HiddenValue> {
-    let value = field_text(file, field).filter(|_| file.value(field) != hand.value(field))?;
+    let value = field_text(file, field).filter(|_| file.is_hidden_by(field, hand))?;
     let layer = Layer {
         kind: LayerKind::Hand,
         target: target.clone(),
