@@ -108,7 +108,7 @@ impl CircuitMinute {
         merged.with_slices(encoded(&merged))
     }
 
-    /// The slices come last, where version 0.6 ignores them.
+    /// The slices come last, because the minutes in data of format 6 have none.
     fn with_slices(&self, mut bytes: Vec<u8>) -> Vec<u8> {
         for outcomes in &self.outcomes {
             // As postcard encodes a list of bytes, but at once.

@@ -118,7 +118,7 @@ impl Mark {
     }
 }
 
-/// The slices of [`Outcomes`](crate::Outcomes). Minutes that version 0.6 recorded have none.
+/// The slices of [`Outcomes`](crate::Outcomes). The minutes in data of format 6 have none.
 #[derive(Clone, Debug, Default)]
 pub struct Slices {
     /// Their encoding. It is much smaller, so thousands of circuits fit into the processor's cache.

@@ -86,7 +86,7 @@ impl Ledger {
                 let revision = event.revision;
                 deliveries.events.insert(revision, SeenEvent::new(event, arrived));
             }
-            Some(first) if !is_same_event(&first.event, &event) => {
+            Some(first) if *first.event != event => {
                 let what = format!(
                     "revision {} is not the same event for all: subscriber {subscriber} received {event:?}, another one {:?}",
                     event.revision, first.event
@@ -191,15 +191,6 @@ impl Ledger {
             std::mem::take(&mut deliveries.findings),
         )
     }
-}
-
-/// Whether two nodes have sent the same event. A node before 0.10.0 sends no condition.
-pub(crate) fn is_same_event(a: &v1::Event, b: &v1::Event) -> bool {
-    let without_condition = |event: &v1::Event| v1::Event {
-        condition: None,
-        ..event.clone()
-    };
-    a == b || (a.condition.and(b.condition).is_none() && without_condition(a) == without_condition(b))
 }
 
 #[cfg(test)]

@@ -244,7 +244,7 @@ async fn reread_one(
                     }
                 }
                 let shown = events.get(&next).map(|seen| &*seen.event);
-                let is_same = shown.is_some_and(|shown| crate::ledger::is_same_event(shown, &event));
+                let is_same = shown.is_some_and(|shown| *shown == event);
                 findings.require(is_same, "G8", || {
                     format!("revision {next} was {shown:?} when it was first received, but is {event:?} now")
                 });

@@ -31,7 +31,7 @@ test("the panels of circuits show the condition and the measured share, and filt
     return [
       { series: `brama_circuit_calls_total{${labels},outcome="success"}`, values: values((minute) => made * minute) },
       { series: `brama_circuit_calls_total{${labels},outcome="rejected"}`, values: values((minute) => rejected * minute) },
-      // A node before 0.10.0 names no condition.
+      // The filter must not hide a circuit whose condition is missing from a scrape.
       ...(condition ? [{ series: `brama_circuit_condition{${labels},condition="${condition}"}`, values: values(() => 1) }] : []),
     ];
   });

@@ -72,7 +72,7 @@ pub struct ReportedCalls {
 /// What a report item says about the capacity of the dependency.
 #[derive(Clone, Copy, Debug)]
 pub struct AdaptiveCalls {
-    /// `None`: the client is older than 0.9.0, or does not decide. The values are only its claim.
+    /// `None`: the caller states none, as with the plain API. The values are only its claim.
     pub load: Option<Load>,
     /// The calls for which a sampled one stands. At least 1.
     pub calls_per_sample: f64,

@@ -129,7 +129,7 @@ pub struct Backlog {
     pub longest_ms: u64,
 }
 
-/// What each client of a shedding circuit obeys in place of the share. Clients before 0.9.0 do not.
+/// What each client of a shedding circuit obeys in place of the share.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RunningLimit {
     /// The calls that one client may run at a time. A fraction is the probability of one more.

@@ -97,7 +97,7 @@ impl History {
     }
 }
 
-/// Minutes also have what version 0.6 recorded, and what was copied from other nodes.
+/// Minutes also have the events in data of format 6, and what was copied from other nodes.
 fn add_minutes(page: &mut AuditPage, query: &AuditQuery, store: &DayStore) -> Result<(), StoreError> {
     let (first, last) = (minute_of(query.from), minute_of(query.to));
     if query.selects_cluster()

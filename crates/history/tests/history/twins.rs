@@ -147,8 +147,8 @@ fn compare(seed: u64, tallies: &mut BTreeMap<String, Tally>) -> u32 {
             .iter()
             .flat_map(|(_, minute)| &minute.outcomes)
             .any(|outcomes| outcomes.summary.slow > 0);
-        let old = (!has_samples && (!has_slow || level < FeatureLevel::NEWEST))
-            .then_some((", of version 0.6", old));
+        let old =
+            (!has_samples && (!has_slow || level < FeatureLevel::NEWEST)).then_some((", of format 6", old));
         for (version, timeline) in [("", timeline)].into_iter().chain(old) {
             for (i, ((_, policy), opened)) in twins.iter().zip(&opened).enumerate() {
                 let answer = cluster.try_policy(circuit, policy, &timeline);

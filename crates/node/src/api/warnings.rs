@@ -1,6 +1,6 @@
 //! Warnings for requests that take effect, but not as their sender expects.
 //!
-//! Each goes into the response. The node also logs it, because released clients do not.
+//! Each goes into the response. The node also logs it, because not every caller does.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;

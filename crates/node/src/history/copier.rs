@@ -71,7 +71,7 @@ async fn copy_from(shared: &Arc<Shared>, history: &Arc<History>, member: u64) ->
     };
     let answer = match timeout(ANSWER_TIMEOUT, shared.replica.minutes_of(member)).await {
         Ok(Ok(answer)) => answer,
-        // An earlier version, or a node without history.
+        // A node without history.
         Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(()),
         Ok(Err(status)) => return Err(status.to_string()),
         Err(_) => return Err("no answer in time".to_owned()),

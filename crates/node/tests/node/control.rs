@@ -434,7 +434,7 @@ async fn a_profile_is_one_change_that_all_watchers_learn_of() {
     cluster.circuits(2).configure(of_all).await.unwrap();
     let event = watched_event(&mut newest).await;
     assert_eq!((event.r#type(), event.name), (v1::EventType::Configured, None));
-    // Older clients expect only events of the circuits that they named.
+    // Subscribers without a `vocabulary` expect only events of the circuits that they named.
     cluster.open(0, &stock).await;
     for stream in [&mut newest, &mut older] {
         let event = watched_event(stream).await;

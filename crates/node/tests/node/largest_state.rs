@@ -132,7 +132,7 @@ async fn fill_circuit(replica: &Replica) {
     let items = *WINDOW_CALLS.end() as usize / MAX_LISTED_OUTCOMES;
     apply(replica, [report(1, 1, vec![item(MAX_LISTED_OUTCOMES); items])]).await;
 
-    // As a leader of 0.9.0 decides, with whole reasons.
+    // The controller shortens most reasons, but a stored log can have them whole.
     let circuit = replica.read(|machine| machine.circuit_id(&name(0))).unwrap();
     let generation = replica
         .read(|machine| machine.status(&name(0)))

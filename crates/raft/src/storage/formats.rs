@@ -61,7 +61,7 @@ struct StoredMembership {
 struct SnapshotMeta {
     last_log_id: Option<LogId>,
     last_membership: StoredMembership,
-    /// Always empty. Brama 0.1 expects the field.
+    /// Always empty. The stored format has the field.
     snapshot_id: String,
 }
 

@@ -60,7 +60,7 @@ struct Bounds {
 impl Bounds {
     /// The leader paces a command for nodes with a processor each. If the three nodes and the
     /// harness share fewer, the command can fill them all. On 2 cores (Xeon, 2.0 GHz), clients
-    /// obey after 1.0 to 1.3 s, and the p99 is 5 to 8 times as long. 0.10.0 needs 1.4 s and 8.
+    /// obey after 1.0 to 1.3 s, and the p99 is 5 to 8 times as long.
     fn with_processors(processors: usize) -> Self {
         let (delay, factor) = if processors >= 4 {
             (1_000_000, 2)

@@ -246,7 +246,7 @@ fn the_pinned_state_has_every_part() {
     }
 }
 
-/// Nodes of 0.8.0 can be in such a cluster.
+/// The format of level 8 has no place for them.
 #[test]
 fn a_report_at_level_8_loses_its_load_and_its_client_and_is_not_refused() {
     let mut commands = batch(FeatureLevel::NINTH).commands.into_iter();

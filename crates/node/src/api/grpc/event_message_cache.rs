@@ -46,7 +46,7 @@ impl EventMessageCache {
     /// `WatchResponse`. `vocabulary` is the newest event vocabulary that the subscriber knows.
     pub(crate) fn message(&self, cluster: ClusterId, event: &Event, vocabulary: u32) -> Encoded {
         if vocabulary < convert::vocabulary_of(event) {
-            // Old clients are rare, so their messages are not cached.
+            // Such subscribers are rare, so their messages are not cached.
             return encode(cluster, event.revision, convert::event_of_first_types(event));
         }
         // The slots stay locked while the message is encoded: other subscribers wait for it instead

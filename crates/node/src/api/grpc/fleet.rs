@@ -223,7 +223,7 @@ impl Api {
             self.check_rights_again()?;
             self.cluster_id()?;
             if !self.serves_fleet() {
-                let text = "this client needs feature level 7: run `brama cluster upgrade` when all nodes run Brama 0.7.0 or later";
+                let text = "this client needs feature level 7: run `brama cluster upgrade`";
                 return Err(errors::plain(Code::Unimplemented, ErrorReason::Refused, text));
             }
         }

@@ -9,8 +9,8 @@ use brama_proto::convert;
 
 use super::{Content, Item, Source, kind, summary, time};
 
-/// A notice is a field and not a type of message, which receivers of 0.7.0 might refuse. These see
-/// its gap.
+/// A notice is a field and not a type of message, because a receiver may refuse unknown types. One
+/// that ignores the field sees its gap.
 pub(super) fn envelope(kind: &str, source: &Source, content: &Content<'_>) -> String {
     let gap = content
         .gap
