@@ -30,7 +30,7 @@ fn invalid_removals_of_rules_are_rejected() {
             classes: class("404", Kind::Ignored(true)).map(|rules| v1::ClassRules { remove, ..rules }),
             ..Default::default()
         };
-        assert_eq!(field(crate::convert::policy(Some(message))), "policy.classes");
+        assert_eq!(field(policy(Some(message))), "policy.classes");
     }
 }
 
