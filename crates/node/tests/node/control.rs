@@ -603,7 +603,14 @@ async fn invalid_control_requests_name_the_field() {
         manual_only: false,
     });
     for (command, field) in [
-        (v1::BulkRequest::default(), "action"),
+        (v1::BulkRequest::default(), "selector"),
+        (
+            v1::BulkRequest {
+                action: None,
+                ..command(in_shop(), close())
+            },
+            "action",
+        ),
         (command(long(), close()), "selector.identifier"),
         (command(in_shop(), endless), "set_mode.duration_ms"),
         (command(in_shop(), and_back), "configure.clear"),
