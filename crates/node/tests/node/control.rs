@@ -434,7 +434,7 @@ async fn a_profile_is_one_change_that_all_watchers_learn_of() {
     cluster.circuits(2).configure(of_all).await.unwrap();
     let event = watched_event(&mut newest).await;
     assert_eq!((event.r#type(), event.name), (v1::EventType::Configured, None));
-    // Older clients expect only events of the circuits that they named.
+    // Subscribers without a `vocabulary` expect only events of the circuits that they named.
     cluster.open(0, &stock).await;
     for stream in [&mut newest, &mut older] {
         let event = watched_event(stream).await;
@@ -603,7 +603,14 @@ async fn invalid_control_requests_name_the_field() {
         manual_only: false,
     });
     for (command, field) in [
-        (v1::BulkRequest::default(), "action"),
+        (v1::BulkRequest::default(), "selector"),
+        (
+            v1::BulkRequest {
+                action: None,
+                ..command(in_shop(), close())
+            },
+            "action",
+        ),
         (command(long(), close()), "selector.identifier"),
         (command(in_shop(), endless), "set_mode.duration_ms"),
         (command(in_shop(), and_back), "configure.clear"),
