@@ -32,8 +32,7 @@ pub struct HelloResponse {
     pub cluster_id: ::prost::bytes::Bytes,
     #[prost(string, tag = "4")]
     pub client_address: ::prost::alloc::string::String,
-    /// The newest feature level that the node supports. Nodes of the first release
-    /// send 0, which means 1.
+    /// The newest feature level that the node supports.
     #[prost(uint32, tag = "5")]
     pub newest_feature_level: u32,
     /// 16 random bytes, chosen when the process started.

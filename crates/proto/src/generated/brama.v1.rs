@@ -638,6 +638,13 @@ pub struct Circuit {
     /// feature level 12 on.
     #[prost(uint64, tag = "37")]
     pub wrong_requests: u64,
+    /// The successes that were responses with a status from 400 to 499, by status. It has the first 16
+    /// statuses that the circuit has seen. From feature level 14 on.
+    #[prost(btree_map = "string, uint64", tag = "38")]
+    pub client_errors: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 /// What each client of a shedding circuit admits. See docs/internals/protocol.md.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]
@@ -1090,6 +1097,11 @@ pub struct RegisterRequest {
     /// layers stay. Below feature level 8, it has no effect, and `note` says so.
     #[prost(message, optional, tag = "8")]
     pub deployment: ::core::option::Option<Deployment>,
+    /// As `deployment`, for a program that has not said whether to follow. The service takes over an
+    /// existing circuit only if no other service calls it. It has no effect with `deployment`, without
+    /// a service or IF_EXISTS_KEEP, or below feature level 14.
+    #[prost(message, optional, tag = "9")]
+    pub default_deployment: ::core::option::Option<Deployment>,
 }
 /// The process that declares a policy. Its policy replaces the registered one, unless a newer
 /// process or another service has declared that. See docs/internals/protocol.md.
@@ -1482,6 +1494,13 @@ pub struct ReportItem {
     /// 11 on.
     #[prost(message, optional, tag = "16")]
     pub offline: ::core::option::Option<OfflineCalls>,
+    /// The successes that were responses with a status from 400 to 499, by status. With `results`,
+    /// they are among its successes. At most 16 statuses. It has no effect below feature level 14.
+    #[prost(btree_map = "string, uint64", tag = "17")]
+    pub client_errors: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 /// A successful offline probe counts as one probe of a half-open circuit, if it began after the open
 /// period and no later call has failed. The item must have the generation of either state.
@@ -4374,8 +4393,7 @@ pub struct ClusterStatusResponse {
     pub voted_for: u64,
     #[prost(bool, tag = "23")]
     pub vote_won: bool,
-    /// The feature level of the cluster in the state of this node. Nodes of the first release send 0,
-    /// which means 1.
+    /// The feature level of the cluster in the state of this node.
     #[prost(uint32, tag = "24")]
     pub feature_level: u32,
     /// The newest feature level that this node supports.
@@ -9480,6 +9498,18 @@ pub struct NodeClientsRequest {
     /// removed.
     #[prost(message, optional, tag = "7")]
     pub removed: ::core::option::Option<Selector>,
+    /// Return only `uses`, with those of the names that another service may call. From feature level
+    /// 14 on.
+    #[prost(message, optional, tag = "8")]
+    pub shared: ::core::option::Option<SharedCircuits>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SharedCircuits {
+    /// The service whose clients do not count.
+    #[prost(string, tag = "1")]
+    pub service: ::prost::alloc::string::String,
+    #[prost(message, repeated, tag = "2")]
+    pub names: ::prost::alloc::vec::Vec<CircuitName>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeClientsResponse {
@@ -11248,9 +11278,14 @@ pub struct CircuitRegistration {
     /// The policy follows the deployment of `ClientInfo.service`. See Deployment.
     #[prost(bool, tag = "3")]
     pub follow: bool,
-    /// With `follow`: how long the process has been running when it sends this request.
+    /// With `follow` or `follow_by_default`: how long the process has been running when it sends this
+    /// request.
     #[prost(uint64, tag = "4")]
     pub process_age_ms: u64,
+    /// The program states its service, and has not said whether to follow. See
+    /// RegisterRequest.default_deployment.
+    #[prost(bool, tag = "5")]
+    pub follow_by_default: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SyncResponse {
