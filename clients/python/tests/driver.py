@@ -9,15 +9,34 @@ from collections import Counter
 from contextlib import suppress
 from contextvars import Context
 from dataclasses import asdict
+from http.client import HTTPResponse
+from io import BytesIO
+from types import SimpleNamespace
 from typing import Any
 
 import brama
+from brama._api.responses import end_with_result
 
 Json = dict[str, Any]
 
 
 def in_seconds(fields: Json) -> Json:
     return {key.removesuffix("_ms"): v / 1000 if key.endswith("_ms") else v for key, v in fields.items()}
+
+
+class Cancelled(BaseException):
+    """As that of asyncio or trio."""
+
+
+class StatusError(Exception):
+    def __init__(self, status: int) -> None:
+        self.status_code = status
+
+
+def response_with(status: int) -> HTTPResponse:
+    socket: Any = SimpleNamespace(makefile=lambda _: BytesIO(b"HTTP/1.1 %d X\r\n\r\n" % status))
+    (response := HTTPResponse(socket)).begin()
+    return response
 
 
 class Calls:
@@ -74,7 +93,7 @@ class Driver:
             **in_seconds(settings),
         )
 
-    def register(self, name: Json, policy: Json, follow_deployment: bool = False) -> None:
+    def register(self, name: Json, policy: Json, follow_deployment: bool | None = None) -> None:
         circuit = self._circuit(name, brama.Policy(**in_seconds(policy)), follow_deployment=follow_deployment)
         if follow_deployment:
             return None  # As in most programs, the first call registers it.
@@ -148,13 +167,19 @@ class Driver:
     def hooks(self) -> Json:
         return {**self._outcomes, "connectivity": self._connectivity}
 
-    def end(self, call: str, outcome: str, reason: str = "", retry_after_ms: int = 0, **rest: str) -> None:
-        block = self._calls.pop(call)
-        if outcome == "failure":
-            block.fail(reason, error_class=rest.get("class", ""), retry_after=retry_after_ms / 1000)
+    def end(self, call: str, outcome: str, status: int = 0, retry_after_ms: int = 0, **rest: str) -> None:
+        block, error = self._calls.pop(call), None
+        if outcome == "response":
+            assert block._attempt
+            end_with_result(block._attempt, response_with(status))
+        elif outcome == "failure" and status:
+            error = StatusError(status)
+        elif outcome == "failure":
+            seconds = retry_after_ms / 1000
+            block.fail(rest.get("reason", ""), error_class=rest.get("class", ""), retry_after=seconds)
         elif outcome == "ignored":
             block.ignore()
-        block.__exit__(None, KeyboardInterrupt() if outcome == "cancelled" else None, None)
+        block.__exit__(None, Cancelled() if outcome == "cancelled" else error, None)
 
     def flush(self) -> Json:
         return {} if self._client.flush() else {"error": "not all outcomes are acknowledged"}

@@ -13,6 +13,11 @@ import griffe
 
 Member = griffe.Object | griffe.Alias
 Annotation = str | griffe.Expr | None
+# The changelog has the step for each of these.
+ANNOUNCED = {
+    "brama._client.Client.circuit: Parameter default was changed: "
+    "[keyword-only] follow_deployment: bool = False"
+}
 
 
 class TupleAssignments(griffe.Extension):
@@ -32,7 +37,7 @@ def main(released: str, current: str) -> int:
         for breakage in griffe.find_breaking_changes(old, new)
         if breakage.kind is not griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE
     ]
-    problems += changed_types(old, new)
+    problems = [problem for problem in (*problems, *changed_types(old, new)) if problem not in ANNOUNCED]
     for problem in problems:
         print(problem)
     return int(bool(problems))

@@ -90,7 +90,7 @@ def test_a_failing_model_opens_the_circuit(
     assert (found.startswith(reason), "PRIVATE" in found) == (True, False)
 
 
-def test_bad_requests_to_a_model_are_ignored(
+def test_bad_requests_to_a_model_open_nothing(
     recipe: dict[str, Any], capsys: pytest.CaptureFixture[str]
 ) -> None:
     for _ in range(8):
@@ -98,7 +98,7 @@ def test_bad_requests_to_a_model_are_ignored(
             recipe["show_answer"]("400")
     recipe["show_answer"]("a question")
     assert next(recipe["model"].call(recipe["read_answer"], "hang")) == "Hello"
-    assert (capsys.readouterr().out, totals(recipe["model"])) == ("Hello", (2, 0, 8, 0))
+    assert (capsys.readouterr().out, totals(recipe["model"])) == ("Hello", (2, 8, 0, 0))
 
 
 def test_a_wrapper_does_not_carry_the_body(recipe: dict[str, Any], brama_client: Client) -> None:

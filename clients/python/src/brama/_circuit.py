@@ -10,7 +10,7 @@ from math import inf
 from typing import Any, ParamSpec, TypeVar, cast
 
 from ._admission.decide import awaits_view
-from ._admission.gate import Gate
+from ._admission.gate import Gate, Lease
 from ._api import commands, ready
 from ._api.attempt import Attempt, caller_of, waiting
 from ._api.decorator import decorate, run
@@ -66,8 +66,10 @@ class Circuit:
 
     A guarded call raises `Rejected` if it is not made, and `CallTimeout` if its `timeout` cancels
     it. Its own exceptions pass unchanged. If it returns a coroutine, a future, a new generator or a
-    `contextmanager`, it counts when that ends.
+    `contextmanager`, it counts when that ends. A returned HTTP response counts by its status.
     """
+
+    _lease: Lease | None = None
 
     def __init__(
         self,
@@ -89,7 +91,7 @@ class Circuit:
         return f"Circuit({self.name!r}, scope={self.scope!r})"
 
     def __getstate__(self) -> dict[str, Any]:
-        return vars(self) | {"_cached": None}
+        return vars(self) | {"_cached": None, "_lease": None}
 
     def __deepcopy__(self, _memo: object) -> Circuit:
         return self  # A circuit stands for a state that the whole fleet shares.
@@ -196,7 +198,8 @@ class Circuit:
     def _begin(self) -> Attempt:
         runtime, gate = self._runtime(), self._cached
         if gate is None or gate.shared is not runtime.shared:
-            gate = self._cached = runtime.gate(self._name, self._registration)
+            gate, self._lease = runtime.gate(self._name, self._registration)
+            self._cached = gate
         return Attempt(self, runtime, gate, self._rules)
 
 

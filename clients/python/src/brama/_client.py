@@ -19,7 +19,7 @@ from ._errors import ConfigError
 from ._outcome.reason import CONTROL
 from ._policy import Policy, to_json
 from ._rules import Matcher, Namer, Outcome, Rules
-from ._session.runtime import Runtime
+from ._session.runtime import MAX_GATES, Runtime
 from ._settings import Endpoint, File, OnUnreachable, Reasons, Settings, default_timeout, variable
 from ._subscription import Event, Subscription
 from ._transport.tls import check_tls
@@ -50,6 +50,10 @@ class Client:
     """
 
     _isolated: ClassVar[bool] = False
+    # Only a stated service follows by default, because programs share names such as `gunicorn`.
+    _names_service = False
+    # How many declarations the last search for unused ones has left.
+    _kept = 0
 
     def __init__(
         self,
@@ -105,6 +109,7 @@ class Client:
             on_connectivity=on_connectivity,
             warn_unseen=variable("WARN_UNSEEN") not in ("0", "false") if warn_unseen is None else warn_unseen,
         )
+        self._names_service = bool(service or variable("SERVICE"))
         self._settings.check()
         check_tls(self._settings)
         _check_functions(reason=reason, classify=classify, on_call=on_call, on_connectivity=on_connectivity)
@@ -135,7 +140,7 @@ class Client:
         policy: Policy | None = None,
         *,
         scope: str | None = None,
-        follow_deployment: bool = False,
+        follow_deployment: bool | None = None,
         metadata: Mapping[str, str] | None = None,
         exclude: Exceptions = (),
         ignore: Exceptions = (),
@@ -146,18 +151,19 @@ class Client:
     ) -> Circuit:
         """Declares a circuit. Its first use registers it, unless the cluster has it already.
 
-        With `follow_deployment`, the newest process of this client's `service` sets the policy of a
-        circuit that exists. Otherwise that circuit keeps its policy, and the log says what differs.
+        If the program states its `service`, its newest process also sets the `policy` of a circuit
+        that exists, unless another service uses that. `follow_deployment` decides this explicitly.
 
         Exceptions in `exclude` count as successes, and those in `ignore` for no rule. Both take
         types or a predicate. A call fails with the class `timeout` if it runs for `timeout`
-        seconds, or if it is cancelled after `drop_limit` seconds. `reason` and `classify` give the
-        reason and the class for an exception, or None for the client's own choice.
+        seconds, or if it is cancelled while it hangs. With `drop_limit`, it hangs after so many
+        seconds. `reason` and `classify` give the reason and the class for an exception, or None for
+        the client's own choice.
 
         Raises `ConfigError` for an invalid name or option, or too much metadata.
         """
         _check_functions(reason=reason, classify=classify)
-        if not isinstance(follow_deployment, bool):
+        if not isinstance(follow_deployment, bool | None):
             raise ConfigError(f"follow_deployment must be True or False, not {follow_deployment!r}")
         rules = replace(
             self._rules,
@@ -175,6 +181,8 @@ class Client:
         if len(texts) > _MAX_METADATA_ENTRIES or max(sizes, default=0) > _MAX_METADATA_BYTES:
             raise ConfigError("metadata can have at most 32 entries of 1 KiB")
         # Handles of one circuit share this, so it does not matter which of them is used first.
+        if len(self._registrations) > self._kept + 2 * MAX_GATES:
+            self._forget_declarations()
         registration = self._registrations.setdefault((scope, name), {"metadata": {}})
         if policy:
             registration["policy"] = to_json(policy)
@@ -182,7 +190,11 @@ class Client:
                 self._runtime().warn_of_ignored_options(registration["policy"])
         if follow_deployment:
             registration.setdefault("policy", {})
-            registration["follow"] = True
+        if follow_deployment is not None:
+            registration["follow"] = follow_deployment or registration.get("follow", False)
+            registration.pop("follow_by_default", None)
+        elif policy and self._names_service and "follow" not in registration:
+            registration["follow_by_default"] = True
         if texts:
             registration["metadata"] = texts
         return Circuit(self._runtime, full_name, registration, _matcher(exclude), _matcher(ignore), rules)
@@ -238,6 +250,15 @@ class Client:
 
     def __exit__(self, *_: object) -> None:
         self.close()
+
+    def _forget_declarations(self) -> None:
+        """Drops the older ones of circuits that the process has forgotten. Handles keep theirs."""
+        gates = self._runtime().gates
+        older = list(self._registrations)[:-MAX_GATES]
+        for key in older:
+            if key not in gates:
+                self._registrations.pop(key, None)
+        self._kept = sum(key in gates for key in older)
 
     def _runtime(self) -> Runtime:
         # Some servers, such as uWSGI, fork without Python's hooks.

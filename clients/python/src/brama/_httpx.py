@@ -78,6 +78,7 @@ class _Body:
     def __iter__(self) -> Iterator[bytes]:
         chunks = iter(self._stream)
         while (chunk := run_part(self._owner.attempt, lambda: next(chunks, None))) is not None:
+            self._owner.attempt.note_delivery()
             yield chunk
 
     def close(self) -> None:
@@ -92,6 +93,7 @@ class _AsyncBody:
     async def __aiter__(self) -> AsyncIterator[bytes]:
         chunks = aiter(self._stream)
         while (chunk := await run_async(self._owner.attempt, lambda: anext(chunks, None), False)) is not None:
+            self._owner.attempt.note_delivery()
             yield chunk
 
     async def aclose(self) -> None:

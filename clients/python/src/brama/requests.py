@@ -84,6 +84,7 @@ def _end_with_the_body(owner: Owner, response: requests.Response) -> None:
         vars(target).pop("iter_content", None)
         chunks = target.iter_content(*args, **kwargs)
         while (chunk := run_part(owner.attempt, lambda: next(chunks, None))) is not None:
+            owner.attempt.note_delivery()
             yield chunk
         owner.attempt.succeed()
 

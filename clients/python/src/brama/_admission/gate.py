@@ -13,11 +13,13 @@ lock. The other methods need it.
 import os
 from collections.abc import Callable
 from math import inf
+from weakref import ref
 
 from .._base.wire import Json, key_of
 from .._outcome.failure import TIMEOUT
 from .._outcome.verdict import Failure, Kind
 from .backlog import Backlog
+from .hangs import Hangs
 from .offline_breaker import OfflineBreaker
 from .permits import Permits
 from .readiness import Readiness
@@ -32,6 +34,16 @@ from .view import Reporting, View, offline_view
 
 # The seconds between requests for a permit, while they get no answer.
 _UNANSWERED_PAUSE = 1
+
+
+def _no_lease() -> None:
+    return None
+
+
+class Lease:
+    """The handles of a circuit share this, and its running calls have a handle."""
+
+    __slots__ = ("__weakref__",)
 
 
 class Gate:
@@ -53,11 +65,28 @@ class Gate:
         # The functions that wake the calls which wait for a decision.
         self.waiters: set[Callable[[], None]] = set()
         self.rejections = Rejections(str(self))
-        self.backlog = Backlog()
+        self.backlog, self.hangs = Backlog(), Hangs()
+        self._lease: Callable[[], Lease | None] = _no_lease
         self.readiness = Readiness(shared, self.state, self.registration)
 
     def __str__(self) -> str:
         return " / ".join(self.name.values())
+
+    def lease(self) -> Lease:
+        """The client keeps the gate while somebody has the result."""
+        self._lease = ref(lease := self._lease() or Lease())
+        return lease
+
+    def is_idle(self, now: float) -> bool:
+        """Whether the client loses nothing that matters if it forgets the gate."""
+        breaker, work_queue = self.state.breaker, self.shared.work_queue
+        return (
+            self._lease() is None
+            and (self.shared.alone or self.recorder.is_idle())
+            and not (breaker and breaker.state == "open" and now < breaker.retry_at)
+            and not (self.state.hold or self.permits.return_at < inf)
+            and not (self.key in work_queue.views or self.key in work_queue.permits)
+        )
 
     def delays_siblings(self) -> bool:
         """Whether the siblings of a running probe, or of the next one, must wait for it."""

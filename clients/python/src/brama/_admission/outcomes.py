@@ -8,6 +8,7 @@ An order has one number for each run: 4 times its length, plus 1 for failures or
 
 import re
 from collections import Counter
+from collections.abc import Mapping
 from itertools import islice
 from math import inf
 
@@ -19,7 +20,7 @@ from .view import Reporting
 KINDS: tuple[Kind, ...] = ("failures", "successes", "slow", "ignored", "rejected")
 MAX_ITEMS = 128
 _MAX_COUNT = 1_000_000_000
-_MAX_CLASSES = 16
+_MAX_CLASSES = _MAX_STATUSES = 16
 # A longer order is left out of the report. The cluster then estimates it.
 _MAX_RUNS = 256
 # The codes for a success and a failure, in an order and in the bytes that `Tally.extend` takes.
@@ -123,6 +124,8 @@ class Item:
         # successes and failures, slow or not. `sampled` has only the sampled calls.
         self.summary, self.results, self.sampled = Tally(), Tally(), Tally()
         self.facts = FactList()
+        # The successes with a status from 400 to 499, by that status.
+        self.client_errors: dict[int, int] = {}
         # Whether the item has a slow call, or the end of one. Only then is `results` reported.
         self.has_slow = False
         # Whether the item takes no further outcome. A probe has an item of its own.
@@ -141,6 +144,12 @@ class Item:
         self.has_slow |= was_slow or kind == "slow"
         self.failure = failure or self.failure
 
+    def add_client_errors(self, counts: Mapping[int, int]) -> None:
+        known = self.client_errors
+        for status, count in counts.items():
+            if status in known or len(known) < _MAX_STATUSES:
+                known[status] = min(known.get(status, 0) + count, _MAX_COUNT)
+
     def to_json(self, report: Reporting, period: "Item | None") -> Json:
         """`report` says which fields the cluster wants. `period` has the calls for `sample`."""
         item = self.summary.to_json(period.summary if period else None, report.order)
@@ -155,6 +164,8 @@ class Item:
             item["permit_id"] = self.permit
         if facts := self.facts.to_json(report.load):
             item["facts"] = facts
+        if self.client_errors:
+            item["client_errors"] = {str(status): count for status, count in self.client_errors.items()}
         if self.failure:
             item |= {"reason": self.failure.reason, "retry_after_ms": self.failure.retry_after_ms}
         return item
@@ -201,6 +212,7 @@ class Outcomes:
             self.old.summary.add_totals(item.summary)
             self.old.results.add_totals(item.results)
             self.old.facts.extend(item.facts)
+            self.old.add_client_errors(item.client_errors)
             self.old.has_slow |= item.has_slow
             self.old.failure = item.failure or self.old.failure
 

@@ -119,6 +119,11 @@ class Probes:
             if call.began < probe.siblings_until:
                 probe.raised_at = max(probe.raised_at, call.rejected_at)
 
+    def blames_a_sibling(self, call: Running, now: float) -> bool:
+        """Whether the call is a probe whose cancellation follows the rejection of a sibling."""
+        probe = self.by_ticket.get(call.ticket)
+        return bool(probe and now - probe.raised_at <= _BLAME_SECONDS and not call.waited_for_probe)
+
     def on_end(self, call: Running, now: float) -> None:
         """A cancelled probe can blame a rejection, or count as a late round."""
         if not (probe := self.by_ticket.get(call.ticket)):
@@ -126,7 +131,7 @@ class Probes:
         probe.ended = True
         self._hides_calls |= call.rejected_inside
         if call.cancelled:
-            if now - probe.raised_at <= _BLAME_SECONDS and not call.waited_for_probe:
+            if self.blames_a_sibling(call, now):
                 self.siblings_wait = True
             elif probe.lost_a_sibling:
                 self._late_rounds.add(probe.round)

@@ -10,6 +10,7 @@ from math import inf
 from .._base.wire import Json, Key
 from .._outcome.failure import TIMEOUT
 from .._outcome.verdict import Failure, Kind
+from .._outcome.wrong_requests import is_wrong_request
 from .load import Load
 from .offline_breaker import OfflineBreaker, Window
 from .offline_calls import OfflineCalls
@@ -26,6 +27,8 @@ _RATE_REPORT_GAP = 0.1
 _MAX_STREAK = 4096
 # For so many seconds, the log names a failure beside the rejections that begin.
 _RECENT_SECONDS = 60
+# Of so many tests in a row that return a query which has not run, the last is a success.
+_MAX_UNRUN = 3
 
 
 class Recorder:
@@ -54,6 +57,7 @@ class Recorder:
         self.streak: Streak | None = None
         self._last_failure: Failure | None = None
         self._failed_at = -inf
+        self._unrun = 0
 
     def recent_failure(self, now: float) -> Failure | None:
         return self._last_failure if now - self._failed_at <= _RECENT_SECONDS else None
@@ -91,6 +95,8 @@ class Recorder:
         # A streak would hide a success that the view wants reported at once.
         waits = self.report_next_success and not report.failures
         if call.ticket is not state.ticket or call.was_slow or view.offline.rate or waits:
+            return
+        if self._is_spared(failure):  # A streak extends the run.
             return
         # The streak continues the item that has counted the failure.
         items = self.outcomes.items
@@ -163,6 +169,13 @@ class Recorder:
         """Gives an unused permit back to the cluster, by reporting its probe as ignored."""
         self._record(ticket, "ignored", now)
 
+    def kind_of_unrun(self, call: Running) -> Kind:
+        """A query that has not run shows nothing, but must not hold a circuit down for ever."""
+        if not (call.ticket.probe or self._state.view.down):
+            return "ignored"
+        self._unrun = (self._unrun + 1) % _MAX_UNRUN
+        return "ignored" if self._unrun else "successes"
+
     def count_end(self, call: Running, kind: Kind, failure: Failure | None, draw: float, now: float) -> None:
         """Counts the end of a call. `draw` is random, from 0 to 1, and can sample it."""
         state, stalls = self._state, self._shared.stalls
@@ -180,6 +193,8 @@ class Recorder:
         elif kind == "successes":
             self.success_mark += 1
         call.counted = kind
+        if not call.unrun:
+            self._unrun = 0
         if kind == "failures" and call.slot_owner:
             call.slot_owner.failures_inside += 1
         if kind == "ignored":
@@ -215,6 +230,8 @@ class Recorder:
         sampled = report.share is None or draw < self._share_of(failure) or bool(ticket.permit)
         item = self._record(ticket, kind, now, failure, was_slow=call.was_slow)
         item.sampled.add(kind, int(sampled))
+        if call.client_error and not failure:
+            item.add_client_errors({call.client_error: 1})
         # An item states only its last failure's time to retry, so no outcome may follow.
         if failure and failure.retry_after_ms and report.retry_after:
             item.complete = True
@@ -222,17 +239,20 @@ class Recorder:
         breaker = state.offline_breaker(now)
         # The cluster sees the calls of a suspension, so they need no later report.
         offline = breaker and state.is_offline(now) and not state.suspended
+        # What counts against the dependency in this process.
+        fault = None if failure and self._is_spared(failure) else failure
         if failure:
             self._last_failure, self._failed_at = failure, now
+        if fault:
             state.own_breaker.add(1, True, state.view.offline, now)
             if offline or self.offline_calls.has_news():
                 self.offline_calls.on_failure(now)
-        else:
+        elif not failure:
             state.own_breaker.close()
         # The success of a probe that was replaced closes the breaker too.
-        if breaker and (breaker.probe is ticket or (not failure and ticket in breaker.probes.by_ticket)):
-            self._end_offline_probe(breaker, failure, now)
-            if offline and not failure:
+        if breaker and (breaker.probe is ticket or (not fault and ticket in breaker.probes.by_ticket)):
+            self._end_offline_probe(breaker, fault, now)
+            if offline and not fault:
                 self.offline_calls.probed_at = call.began
         if offline and not (failure or call.was_slow):
             self.offline_calls.on_successes(1)
@@ -248,12 +268,25 @@ class Recorder:
             # The cluster must learn at once when the failures end. With sampling, the sampled
             # successes tell it that.
             self.report_next_success |= report.failures and report.share is None
-            self._extend_run(item, failure, sampled, now)
+            item.rule = self._rule(failure)
+            if not fault:
+                return
+            self._extend_run(item, fault, sampled, now)
         else:
             self.report_next_success = False
             state.runs.clear()
         if state.view.offline.rate:
             self._count_for_rate(breaker, failure, now)
+
+    def _is_spared(self, failure: Failure) -> bool:
+        """Whether it is a wrong request of an adaptive circuit, for which no user has a rule."""
+        view = self._state.view
+        return bool(
+            (self._registration.policy.get("adaptive") if view.missing else self._state.report.load)
+            and not failure.retry_after_ms
+            and is_wrong_request(failure.facts)
+            and not view.has_own_rule(failure.error_class)
+        )
 
     def _share_of(self, failure: Failure | None) -> float:
         """The probability that a call with this end is sampled."""
@@ -284,7 +317,7 @@ class Recorder:
         """Adds a failure to its run. A complete run opens the offline breaker, or begins a hold."""
         state, settings = self._state, self._shared.settings
         view, breaker = state.view, state.breaker
-        rule = item.rule = self._rule(failure)
+        rule = self._rule(failure)
         run = state.runs.setdefault(rule, Run(now))
         run.failures += 1
         run.unsampled += not sampled

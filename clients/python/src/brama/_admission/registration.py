@@ -15,9 +15,13 @@ from .view import View
 _PAUSE = 10
 
 
+def follows(registration: Json) -> bool:
+    return bool(registration.get("follow") or registration.get("follow_by_default"))
+
+
 class Registration:
     def __init__(self, shared: Shared, name: Json, declared: Json) -> None:
-        """`name` names the circuit. `declared` has the program's policy and the flag `follow`."""
+        """`name` names the circuit. `declared` has the program's policy, and whether it follows."""
         # The revision of the last view in which the circuit existed.
         self.seen = 0
         self.unregistered = False
@@ -47,6 +51,7 @@ class Registration:
         message = self._declared.copy()
         if self._has_followed:
             message.pop("follow", None)
+            message.pop("follow_by_default", None)
         return message
 
     def wanted(self, view: View) -> Json:
@@ -77,7 +82,7 @@ class Registration:
         else:
             self.seen = view.revision
             # A process of an older deployment may have registered it again, with its policy.
-            if self._was_missing and "follow" in self.message():
+            if self._was_missing and follows(self.message()):
                 # The request for a view carries the registration.
                 self._shared.work_queue.fetch_view(key_of(self._name))
         self._was_missing = view.missing
@@ -90,10 +95,12 @@ class Registration:
     def on_followed(self) -> None:
         self._has_followed = True
 
-    def take_note(self, kind: str) -> bool:
+    def take_note(self, kind: str, has_asked_to_follow: bool) -> bool:
         """Remembers that a note of this kind has come. Returns whether to log it."""
-        # Only the first registration has `follow`, so `kept` for a later one would mislead.
-        is_new = kind not in self._noted and not (kind == "kept" and "follow" in self._declared)
+        # Only the first registration asks to follow, so `kept` for a later one would mislead.
+        if kind == "kept" and follows(self._declared) and not has_asked_to_follow:
+            return False
+        is_new = kind not in self._noted
         self._noted.add(kind)
         return is_new
 

@@ -92,6 +92,8 @@ class View:
         self.hold_after = int(view.get("hold_after", 0)) or inf
         classes = view.get("classes", {}).items()
         self.ignored = {name for name, rule in classes if rule.get("ignored")}
+        # The rules that a user has stated. An adaptive circuit implies further ones.
+        self._stated = {name for name, rule in classes if not rule.get("implied")}
         # For each rule of a class: how many of its failures in a row begin a hold.
         self.class_limits = {name: int(rule.get("hold_after", 0)) or inf for name, rule in classes}
         self.offline = OfflineRules(view.get("offline", {}))
@@ -111,6 +113,12 @@ class View:
         if rules and error_class not in rules and _STATUS.fullmatch(error_class):
             error_class = f"{error_class[0]}xx"
         return error_class if error_class in rules else ""
+
+    def has_own_rule(self, error_class: str) -> bool:
+        """Whether a user's rule for the class, or else for its range, counts its failures."""
+        names = [error_class, f"{error_class[0]}xx"] if _STATUS.fullmatch(error_class) else [error_class]
+        rule = next((name for name in names if name in self._stated), None)
+        return rule is not None and rule not in self.ignored
 
     def admitted_share(self, now: float) -> float:
         """The fraction of the calls that shedding or a ramp admits now, or 1 without either."""

@@ -4,10 +4,9 @@ from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import Any
 
-from .._outcome.facts import retry_ms_of
-from .._outcome.failure import is_failure_status, parse_retry_after
-from .._outcome.verdict import Facts, describe
+from .._outcome.results import Head
 from .attempt import Attempt
+from .responses import judge
 
 
 def classify_headers(
@@ -19,22 +18,9 @@ def classify_headers(
     challenged = status == 401 and headers.get("WWW-Authenticate", "").lower().startswith("digest")
     if challenged and "Authorization" not in request.headers:
         attempt.end("ignored")  # As a success, it would separate the failures of the real requests.
-    elif is_failure(status):
-        _fail(attempt, status, headers, parse_retry_after(headers))
-    elif status == 403 and is_failure is is_failure_status and _is_throttled(attempt, headers):
-        _fail(attempt, status, headers, None)
-
-
-def _is_throttled(attempt: Attempt, headers: Mapping[str, str]) -> bool:
-    """Only an adaptive circuit can tell such a 403 from an outage."""
-    return attempt.gate.state.report.load and "Retry-After" in headers and retry_ms_of(headers) is not None
-
-
-def _fail(attempt: Attempt, status: int, headers: Mapping[str, str], retry_after: float | None) -> None:
-    failure = describe(f"HTTP status {status}", str(status), retry_after)
-    if 100 <= status < 600:
-        failure.facts = Facts(status, retry_after_ms=retry_ms_of(headers))
-    attempt.end("failures", failure)
+    else:
+        attempt.note_delivery()
+        judge(attempt, Head(status, headers), is_failure)
 
 
 class Upload:

@@ -15,9 +15,9 @@ from .._admission.ticket import OVERDUE, Caller, Running, Ticket
 from .._base.log import log
 from .._base.loops import asyncio_loop, in_event_loop, in_task, visible_deadline
 from .._errors import CallTimeout, Rejected
-from .._outcome.classifier import classify_abandoned, classify_error
-from .._outcome.failure import TIMEOUT, is_interruption, is_rejection_by
-from .._outcome.verdict import Failure, Kind, Verdict, describe
+from .._outcome.classifier import abandoned, classify_abandoned, classify_error
+from .._outcome.failure import is_interruption, is_rejection_by
+from .._outcome.verdict import Failure, Kind, Verdict
 from .._rules import Outcome, Rules
 from .._session.runtime import Runtime
 from .progress import Progress
@@ -83,6 +83,8 @@ class Attempt(Running):
     owns_slot = False
     # The recorder's `success_mark` when the call was admitted.
     success_mark = 0
+    # Whether the caller reads where the client cannot see it, as in the block of a websocket.
+    hides_deliveries = False
     _is_async = False
     # The call's `timeout`, once the caller's block has begun.
     _block_timeout = inf
@@ -240,7 +242,9 @@ class Attempt(Running):
         """In the caller's block, time alone makes the call neither slow nor a failure."""
         if self.timeout:
             self._block_timeout = self.timeout
-            self._progress = Progress(self.timeout, self.gate.shared.now, lambda: self.ended)
+            # The queries of a transaction are no deliveries. In an overload, each is merely slow.
+            if self.hides_deliveries:
+                self._progress = Progress(self.timeout, self.gate.shared.now, lambda: self.ended)
         if self.timed:
             with self.gate.shared.lock:
                 self.gate.timers.check(self, self.gate.shared.now())
@@ -261,20 +265,37 @@ class Attempt(Running):
             self.gate.timers.add(self)
         return True
 
+    def note_delivery(self) -> None:
+        now = self.gate.shared.now()
+        self.longest_gap = max(self.longest_gap, now - max(self.began, self.delivered_at))
+        self.delivered_at = now
+
     def duration(self) -> float:
         return self.gate.shared.now() - self.began
 
     # The end
 
     def succeed(self) -> None:
-        if not self.ended:
+        if self.client_error:
+            self.end("successes")
+        elif not self.ended:
             self.ended = True
             if self.cohort is not None:
                 # After its `timeout`, it has counted as a failure.
                 self.gate.load.end(self.cohort, self.began, self.counted or "successes")
             self.gate.succeed(self)
+            if self.counted == "successes":
+                self.gate.hangs.on_success(self.began, self.gate.shared.now())
             if self.rules.on_call or self._runtime.needs_caller:
                 self._finish(_OUTCOMES.get(self.counted, "ignored"))
+
+    def end_unrun(self) -> None:
+        """Ends a call that has returned a query which has not run."""
+        if not self.ended:
+            self.unrun = True
+            with self.gate.shared.lock:
+                kind = self.gate.recorder.kind_of_unrun(self)
+            self.end(kind)
 
     def raised(self, error: BaseException, in_block: bool = False) -> None:
         """`in_block` says that the error comes from the caller's `with` block."""
@@ -290,10 +311,22 @@ class Attempt(Running):
         works = self.gate.recorder.success_mark > self.success_mark
         duration = self.duration()
         kind, failure = classify_error(self.rules, error, duration, works, in_block)
-        has_hung = kind == "ignored" and not works and self._progress and self._progress.hangs()
-        if has_hung and is_interruption(error) and not isinstance(error, _EXITS):
-            return "failures", describe(f"a block was cancelled after {duration:.3f} s", TIMEOUT)
+        if kind == "ignored" and is_interruption(error) and not isinstance(error, _EXITS):
+            return self._as_hang() or (kind, failure)
         return kind, failure
+
+    def _as_hang(self) -> Verdict | None:
+        """The timeout for a cancelled call, if its caller has given up on a hang."""
+        hangs, shared = self.gate.hangs, self.gate.shared
+        if self.rules.drop_limit is not None or self.counted or (shared.alone and not shared.standalone):
+            return None
+        with shared.lock:
+            now = shared.now()
+            if self.hides_deliveries:
+                has_hung = bool(self._progress and self._progress.hangs())
+            else:
+                has_hung = hangs.is_overdue(self, self.rules.timeout, now)
+            return abandoned(now - self.began) if has_hung and hangs.counts(self, now) else None
 
     def on_failed_fallback(self) -> None:
         """Says that the caller of a rejected call gets an exception after all."""
@@ -304,15 +337,20 @@ class Attempt(Running):
     def abandon(self) -> None:
         """Ends a call that was cancelled without an exception."""
         self.cancelled = True
-        self.end(*classify_abandoned(self.rules, self.duration()))
+        if not self.ended:
+            self.end(*(self._as_hang() or classify_abandoned(self.rules, self.duration())))
 
     def end(self, kind: Kind, failure: Failure | None = None, draw: float | None = None) -> None:
         """`draw` is the random number with which a fast path has declined the call, if any."""
         if not self.ended:
             self.ended = True
+            # These successes have not shown that the dependency works.
+            shown: Kind = "ignored" if kind == "successes" and (self.client_error or self.unrun) else kind
             if self.cohort is not None:
-                self.gate.load.end(self.cohort, self.began, kind, failure)
+                self.gate.load.end(self.cohort, self.began, shown, failure)
             self.gate.end(self, kind, failure, self.gate.shared.random() if draw is None else draw)
+            if shown == self.counted == "successes":
+                self.gate.hangs.on_success(self.began, self.gate.shared.now())
             self._finish(_OUTCOMES.get(self.counted, "ignored"))
 
     def _finish(self, outcome: Outcome) -> None:

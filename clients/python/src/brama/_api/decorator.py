@@ -147,6 +147,9 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
                     error
                 )
                 raise
+            if not isinstance(error, Exception):  # The call can be abandoned.
+                Attempt(circuit, runtime, gate, rules).resume(ticket, began, mark).raised(error)
+                raise
             kind, failure = classify_error(rules, error, shared.now() - began, recorder.success_mark > mark)
             draw = shared.random()
             if not (failure and gate.fail_quietly(ticket, began, failure, draw)):
@@ -162,6 +165,7 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
             returned, draw = object, shared.random()
             with shared.lock:
                 if began >= shared.stalls.resumed_at and recorder.count_quietly(ticket, draw):
+                    gate.hangs.on_success(began, shared.now())
                     if slot_owner:
                         slot_owner.ended = True
                         gate.load.end(cohort, began, "successes")

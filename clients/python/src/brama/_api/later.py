@@ -14,9 +14,11 @@ from typing import Any
 from weakref import proxy
 
 from .._outcome.failure import is_failure_status
+from .._outcome.results import is_of_a_database, shape_of
 from .._outcome.unseen import AWAIT_IT
 from .._outcome.verdict import Kind
 from .attempt import Attempt
+from .responses import end_with_result, judge
 from .takers import goes_to_await
 
 # The results of most calls, for a quick check.
@@ -56,11 +58,9 @@ def follow(attempt: Attempt, result: Any, is_block: bool = False, awaited: bool 
     ):
         return Followed(attempt, result)
     else:
-        attempt.succeed()
-        if id(kind) not in (unseen := attempt.gate.shared.unseen).examined:
-            unseen.examine(result, attempt.gate)
+        end_with_result(attempt, result)
         if awaitable:
-            unseen.warn(kind, attempt.gate, AWAIT_IT)
+            attempt.gate.shared.unseen.warn(kind, attempt.gate, AWAIT_IT)
     return result
 
 
@@ -75,6 +75,7 @@ def _has_started(generator: Any) -> bool:
 
 def _follow_rpc(attempt: Attempt, call: Any) -> Any:
     """With `grpc.aio`, only a stand-in can raise `CallTimeout`, or see a reader leave its loop."""
+    attempt.hides_deliveries = hasattr(call, "__next__") or hasattr(call, "__aiter__")
     if attempt.timeout and not hasattr(call, "exception"):
         return Followed(attempt, call)
     # gRPC cancels a call that is garbage, so the callback must not keep it alive.
@@ -87,8 +88,10 @@ def _end_with(attempt: Attempt, future: Any) -> None:
         attempt.abandon()
     elif (error := future.exception()) is not None:
         attempt.raised(error)
-    else:
+    elif attempt.hides_deliveries:
         attempt.succeed()
+    else:
+        end_with_result(attempt, future.result())
 
 
 def _end_with_rpc(attempt: Attempt, call: Any) -> None:
@@ -131,9 +134,7 @@ async def run_async(attempt: Attempt, start: Callable[[], Awaitable[Any]], ends:
     finally:
         attempt.leave()
     if ends:
-        attempt.succeed()
-        if id(type(result)) not in attempt.gate.shared.unseen.examined:
-            attempt.gate.shared.unseen.examine(result, attempt.gate)
+        end_with_result(attempt, result)
     return result
 
 
@@ -149,6 +150,7 @@ def _iterated(owner: Owner, generator: Generator[Any, Any, Any], is_block: bool)
     try:
         while True:
             value = generator.send(sent) if thrown is None else generator.throw(thrown)
+            _note_step(attempt, value, is_block)
             try:
                 sent, thrown = (yield value), None
             except GeneratorExit:  # The caller has had all that it wants.
@@ -173,11 +175,13 @@ async def _iterated_async(
     attempt = owner.attempt
     attempt.join_task()
     attempt.enter()
+    attempt.hides_deliveries = False
     sent, thrown = None, None
     try:
         while True:
             with attempt.limit(awaits=True):
                 value = await (generator.asend(sent) if thrown is None else generator.athrow(thrown))
+            _note_step(attempt, value, is_block)
             if is_block:
                 attempt.timeout = None  # The next step is the exit, which must not be cancelled.
             try:
@@ -196,6 +200,13 @@ async def _iterated_async(
         thrown = None
         attempt.succeed()
         attempt.leave()
+
+
+def _note_step(attempt: Attempt, value: object, is_block: bool) -> None:
+    if is_block:
+        attempt.hides_deliveries = not is_of_a_database(value)
+    else:
+        attempt.note_delivery()
 
 
 def _end_iteration(attempt: Attempt, error: BaseException, thrown: object, is_block: bool) -> None:
@@ -253,25 +264,27 @@ class Followed(_Awaitable):
         self._attempt.join_task()
         entered = await run_async(self._attempt, self._target.__aenter__, ends=False)
         self._attempt.enter()
+        self._attempt.hides_deliveries = not is_of_a_database(self._target, entered)
         # The block of a request reads its response. In any other, the time is the caller's own.
         if not isinstance(self._target, Coroutine):
             self._attempt.begin_block()
         # A cancelled exit can have committed a transaction, or can lose a connection.
         self._attempt.timeout = None
-        # After a failed status of aiohttp, each error of the block counts.
-        has_failed = type(entered).__name__ == "ClientResponse" and is_failure_status(entered.status)
-        self._failed_response = entered if has_failed else None
+        self._head = shape_of(type(entered)).head_of(entered)
         return entered
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> Any:
         attempt, leave = self._attempt, partial(self._target.__aexit__, kind, error, traceback)
         attempt.end_block()
-        if error is None and self._failed_response is not None:
-            attempt.gate.shared.unseen.examine(self._failed_response, attempt.gate)
+        # An error of the block comes first, because the program can have a rule for it.
+        if error is None and self._head:
+            judge(attempt, self._head)
         if error is None or attempt.ended:
             attempt.begin_exit()
             return await run_async(attempt, leave)
-        outcome, failure = attempt.classify(error, in_block=self._failed_response is None)
+        # After a failed status of aiohttp, each error of the block counts.
+        has_failed = self._head and is_failure_status(self._head.status)
+        outcome, failure = attempt.classify(error, in_block=not has_failed)
         # The error of the block decides, unless it is no failure and the exit hangs.
         if failure or not attempt.begin_exit():
             attempt.end(outcome, failure)

@@ -1,11 +1,15 @@
-"""The wrong requests of databases, whose texts can quote stored values.
+"""Knows wrong requests, for the offline breaker, and because their texts can quote stored values.
 
 See "Reasons" in docs/internals/protocol.md. The numbers and SQLSTATEs are a copy of
-tests/conformance/wrong-requests.json. Only reasons depend on them.
+tests/conformance/wrong-requests.json. Online, the cluster decides what a failure means.
 """
 
 from .verdict import Facts
 
+_STATUSES = frozenset(range(400, 500)) - {401, 403, 408, 429}
+_RPC_CODES = frozenset(
+    {"ABORTED", "ALREADY_EXISTS", "FAILED_PRECONDITION", "INVALID_ARGUMENT", "NOT_FOUND", "OUT_OF_RANGE"}
+)
 _SQLSTATES = ("02000", "P0002", "23", "40002", "44000", "22", "40001", "40P01")
 _OTHER_SQLSTATES = ("22000", "2200H")
 # These say nothing, so the type of the error decides.
@@ -43,6 +47,17 @@ _QUOTING_TYPES = {
     *("pylibmc.CacheMiss", "pylibmc.NotFound", "pymemcache.exceptions.MemcacheIllegalInputError"),
     "django.core.exceptions.ValidationError",
 }
+
+
+def is_wrong_request(facts: Facts) -> bool:
+    """Whether the dependency has answered, and has refused only this request."""
+    if facts.members:
+        return all(map(is_wrong_request, facts.members))
+    if facts.timeout or facts.network or facts.retry_after_ms is not None:
+        return False
+    if facts.status:
+        return facts.status in _STATUSES
+    return not _RPC_CODES.isdisjoint(facts.codes) or refusal_in(facts) is not None
 
 
 def refusal_in(facts: Facts) -> str | None:

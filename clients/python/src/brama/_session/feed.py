@@ -19,6 +19,8 @@ class Feed(ABC):
 
     def __init__(self, link: Link, changed: threading.Condition) -> None:
         self.gates: list[Gate] = []
+        # It grows with each change of `gates`.
+        self.version = 0
         # When its circuits go offline. The time is infinite while updates come.
         self.offline_at = real_time() + link.shared.settings.unreachable_after
         self._link, self._shared, self._changed = link, link.shared, changed
@@ -30,8 +32,15 @@ class Feed(ABC):
 
     def add(self, gate: Gate) -> None:
         self.gates.append(gate)
+        self.version += 1
         gate.set_offline_at(self.offline_at)
         self._changed.notify_all()
+
+    def remove(self, gates: set[Gate]) -> None:
+        if not gates.isdisjoint(self.gates):
+            self.gates = [gate for gate in self.gates if gate not in gates]
+            self.version += 1
+            self._changed.notify_all()
 
     def on_pause(self) -> None:
         """After a pause of the process, a working feed counts as lost just now."""

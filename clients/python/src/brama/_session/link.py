@@ -10,6 +10,7 @@ from math import inf
 from weakref import WeakSet
 
 from .._admission.gate import Gate
+from .._admission.registration import follows
 from .._admission.shared import Shared
 from .._base.clock import process_age, real_time
 from .._base.log import log
@@ -128,7 +129,7 @@ class Link:
             connection.use(self.node)
         registering = [entry for entry in request.get("circuits", ()) if "register" in entry]
         for entry in registering:
-            if "follow" in entry["register"]:
+            if follows(entry["register"]):
                 entry["register"]["process_age_ms"] = int(process_age() * 1000)
         response = connection.request("/v1/client/sync", self.envelope(timeout) | request, timeout)
         for asked, answered in (("items", "results"), ("acquire", "permits")):
@@ -177,6 +178,11 @@ class Link:
                     self._heard.add(gate)
                     gate.on_heard_view(view)
 
+    def forget(self, gate: Gate) -> None:
+        """Needs the lock of the client."""
+        del self.gates[gate.key]
+        self._heard.discard(gate)
+
     def confirm_views(self, gates: set[Gate], revision: float) -> None:
         """The last views with a quorum still hold at `revision`, so older modes do not."""
         with self.shared.lock:
@@ -194,13 +200,14 @@ class Link:
             if _needs_upgrade(view)
         ]
         with self.shared.lock:
-            for entry in registering:
-                if "follow" in entry["register"]:
-                    self.gates[key_of(entry["name"])].registration.on_followed()
+            following = {key_of(entry["name"]) for entry in registering if follows(entry["register"])}
+            for key in following & self.gates.keys():
+                self.gates[key].registration.on_followed()
             news = [
                 (kind, text)
                 for name, kind, text in notes
-                if (known := self.gates.get(key_of(name))) and known.registration.take_note(kind)
+                if (known := self.gates.get(key_of(name)))
+                and known.registration.take_note(kind, known.key in following)
             ]
         for kind, text in news:
             log.log(logging.INFO if kind == "newer_process" else logging.WARNING, "%s", text)

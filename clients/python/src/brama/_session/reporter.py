@@ -77,7 +77,8 @@ class Reporter:
         work_queue, gates, now = self._work_queue, self._link.gates, self._shared.wake_time()
         for key in [key for key, at in work_queue.checks.items() if at <= now]:
             del work_queue.checks[key]
-            work_queue.check(key, gates[key].check(now))
+            if gate := gates.get(key):
+                work_queue.check(key, gate.check(now))
         flushing = self._flushes > self._flushed
         # After the loss of a crowded node, reports wait until one of them cannot.
         can_wait = work_queue.can_wait and not flushing and (not self._round or self._round.can_wait)
@@ -145,10 +146,11 @@ class Reporter:
         batch, size = Batch([], self._shared.cluster), 0
         while due and len(batch.entries) < _BATCH_ITEMS and size < _BATCH_BYTES:
             key, regular = due.popitem()
-            gate = self._link.gates[key]
             with self._shared.lock:
                 if self._shared.alone:
                     break
+                if not (gate := self._link.gates.get(key)):
+                    continue  # It was idle, and is forgotten.
                 items = gate.recorder.take(regular, now := real_time())
                 gate.refresh(now)
                 batch.entries += [(gate, began, item | {"name": gate.name}) for began, item in items]

@@ -4,9 +4,10 @@ import _thread
 import os
 import threading
 from contextlib import suppress
+from itertools import islice
 from math import inf
 
-from .._admission.gate import Gate
+from .._admission.gate import Gate, Lease
 from .._admission.rejection_log import RejectionLog
 from .._admission.shared import Shared
 from .._admission.work_queue import WorkQueue
@@ -29,6 +30,8 @@ from .threads import Threads
 from .watcher import Watcher
 
 _EXIT_SECONDS = 2
+# Above this number of circuits, the client forgets those that were idle for longest.
+MAX_GATES = 10_000
 # A worker that can be terminated waits for its reports. It spends a budget of seconds on that,
 # and then at most this share of its time.
 _REPORT_BUDGET, _REPORT_SHARE = 2, 0.1
@@ -49,6 +52,9 @@ class Runtime:
             on_pause=self._on_pause,
         )
         self.gates: dict[Key, Gate] = {}
+        # The same gates. The one that has got a handle most recently comes last.
+        self._uses: dict[Key, Gate] = {}
+        self._forget_at = MAX_GATES
         self.link = Link(self.shared, nodes, self.gates)
         # Set while the callers do the work of the threads.
         self.inline: Inline | None = None
@@ -65,12 +71,27 @@ class Runtime:
         self._in_debt_until = -inf
         self._ignored_options: set[str] = set()
 
-    def gate(self, name: Json, declared: Json) -> Gate:
+    def gate(self, name: Json, declared: Json) -> tuple[Gate, Lease]:
         self.warn_of_ignored_options(declared.get("policy", {}))
         with self.shared.lock:
-            if not (gate := self.gates.get(key_of(name))):
-                gate = self.gates[key_of(name)] = Gate(self.shared, name, declared)
-            return gate
+            if len(self.gates) >= self._forget_at:
+                self._forget_idle()
+            gate = self.gates.get(key := key_of(name)) or Gate(self.shared, name, declared)
+            self.gates.setdefault(key, gate)
+            self._uses.pop(key, None)
+            self._uses[key] = gate
+            return gate, gate.lease()
+
+    def _forget_idle(self) -> None:
+        now, excess = self.shared.now(), len(self.gates) - (MAX_GATES - MAX_CIRCUITS)
+        idle = set(islice((gate for gate in self._uses.values() if gate.is_idle(now)), excess))
+        for gate in idle:
+            del self._uses[gate.key]
+            self.link.forget(gate)
+        for feed in self._feeds:
+            feed.remove(idle)
+        # If most circuits must stay, not each new name may cause a search.
+        self._forget_at = max(MAX_GATES, len(self.gates) + MAX_CIRCUITS)
 
     def warn_of_ignored_options(self, policy: Json) -> None:
         for option in cluster_options(policy) if self.shared.standalone else ():
@@ -92,7 +113,9 @@ class Runtime:
             if self.inline:
                 self.inline.prepare(gate)
                 return
-            if len(self._feeds[-1].gates) == MAX_CIRCUITS:
+            if len(self._feeds[-1].gates) >= MAX_CIRCUITS:
+                self._feeds.sort(key=lambda feed: -len(feed.gates))
+            if len(self._feeds[-1].gates) >= MAX_CIRCUITS:
                 with suppress(RuntimeError):
                     self._add_feed()
             self._feeds[-1].add(gate)

@@ -26,10 +26,10 @@ _SECONDS_PER_CIRCUIT = 0.002
 class Stream:
     """One attempt to watch. Needs the lock of the client for its creation."""
 
-    def __init__(self, link: Link, node: Node, gates: list[Gate]) -> None:
-        self.connection, self.size = link.connect(node), len(gates)
+    def __init__(self, link: Link, node: Node, gates: list[Gate], version: int) -> None:
+        self.connection, self.version = link.connect(node), version
         self.spread = self.keep = self.expected_at = 0.0
-        self._link, self._gates = link, set(gates)
+        self._link, self.gates = link, set(gates)
         circuits = [
             {
                 "name": gate.name,
@@ -71,7 +71,7 @@ class Stream:
             self._link.note_quorum(connection.node)
             self._link.apply(message, streamed=True)
             if not message.get("more"):
-                self._link.confirm_views(self._gates, message["header"].get("revision", 0))
+                self._link.confirm_views(self.gates, message["header"].get("revision", 0))
                 return
         raise ClusterError(f"{connection.node}: the stream is closed")
 
@@ -102,10 +102,11 @@ class Watcher(Feed):
             if shared.alone:
                 return
             loss, self._loss = self._loss, None
-            goes_home = self._current is not None and self._current.size == len(self.gates)
+            goes_home = self._current is not None and self._current.version == self.version
             if goes_home:
                 self._go_home_at = real_time() + jitter.uniform(5, 30)
-            stream = Stream(link, self._link.nodes.all()[0] if goes_home else connection.node, self.gates)
+            node = link.nodes.all()[0] if goes_home else connection.node
+            stream = Stream(link, node, self.gates, self.version)
         if loss:
             self.log_state(loss[0])
             connection.pause(loss[1])
@@ -126,14 +127,14 @@ class Watcher(Feed):
     def _next_stream_at(self) -> float:
         if not (stream := self._current):
             return -inf
-        if stream.size < len(self.gates):
+        if stream.version != self.version:
             return self._reopen_at
         return self._go_home_at if stream.connection.node != self._link.nodes.all()[0] else inf
 
     def _on_refusal(self, error: ClusterError) -> None:
         with self._shared.lock:
             at = real_time() + self._shared.settings.unreachable_after
-            for gate in self.gates[self._current.size :] if self._current else ():
+            for gate in set(self.gates) - self._current.gates if self._current else ():
                 gate.set_offline_at(min(at, gate.state.offline_at))
         self.log_state(error)
 
@@ -147,7 +148,7 @@ class Watcher(Feed):
                 self._current.connection.stop()
             self._current, self._loss = stream, None
             self._link.node, self._link.streaming = stream.connection.node, True
-            self._reopen_at = real_time() + max(stream.size * _SECONDS_PER_CIRCUIT, stream.keep)
+            self._reopen_at = real_time() + max(len(stream.gates) * _SECONDS_PER_CIRCUIT, stream.keep)
             self._go_home_at = inf
             self._plan_return(stream)
             self._set_offline_at(inf)

@@ -1,0 +1,49 @@
+"""Judges what guarded work has returned, and the responses of the adapters, by one rule."""
+
+from collections.abc import Callable, Mapping
+
+from .._outcome.facts import retry_ms_of
+from .._outcome.failure import is_failure_status, parse_retry_after
+from .._outcome.results import Head, shape_of
+from .._outcome.unseen import READ_IT, RUN_IT
+from .._outcome.verdict import Facts, describe
+from .attempt import Attempt
+
+
+def end_with_result(attempt: Attempt, result: object) -> None:
+    shape, gate = shape_of(type(result)), attempt.gate
+    if head := shape.head_of(result):
+        judge(attempt, head)
+    elif shape.is_unrun_query(result):
+        gate.shared.unseen.warn(shape.kind, gate, RUN_IT)
+        attempt.end_unrun()
+    elif shape.is_stream:
+        gate.shared.unseen.warn(shape.kind, gate, READ_IT)
+    attempt.succeed()
+
+
+def judge(attempt: Attempt, head: Head, is_failure: Callable[[int], bool] = is_failure_status) -> None:
+    """Ends the call if its response is a failure. `is_failure` can be the program's own rule."""
+    status, headers = head
+    if is_failure(status):
+        _fail(attempt, head, parse_retry_after(headers))
+    elif 400 <= status < 500 and is_failure is is_failure_status:
+        if status == 403 and _is_throttled(attempt, headers):
+            _fail(attempt, head, None)
+        elif attempt.gate.state.view.has_own_rule(str(status)):
+            _fail(attempt, head, parse_retry_after(headers))
+        else:
+            attempt.client_error = status
+
+
+def _is_throttled(attempt: Attempt, headers: Mapping[str, str]) -> bool:
+    """Only an adaptive circuit can tell such a 403 from an outage."""
+    return attempt.gate.state.report.load and "Retry-After" in headers and retry_ms_of(headers) is not None
+
+
+def _fail(attempt: Attempt, head: Head, retry_after: float | None) -> None:
+    status, headers = head
+    failure = describe(f"HTTP status {status}", str(status), retry_after)
+    if 100 <= status < 600:
+        failure.facts = Facts(status, retry_after_ms=retry_ms_of(headers))
+    attempt.end("failures", failure)

@@ -1,0 +1,100 @@
+"""Knows the results that are no plain success by their types, and imports none of these."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from types import AsyncGeneratorType
+from typing import Any, NamedTuple
+
+from .failure import package_of
+from .fields import stored_in
+
+# The responses that HTTP clients get, with the attribute of their status. Those that a web
+# framework sends are the program's own answers.
+_RESPONSES = {
+    **{
+        f"{name}.Response": "status_code" for name in ("requests", "httpx", "httpx2", "niquests", "curl_cffi")
+    },
+    "aiohttp.ClientResponse": "status",
+    "http.HTTPResponse": "status",
+    "urllib3.BaseHTTPResponse": "status",
+    "urllib3.HTTPResponse": "status",
+    "tornado.HTTPResponse": "code",
+}
+# Lazy queries, with the attribute that is set once they have run, if they have one.
+_QUERIES = {
+    "django.QuerySet": "_result_cache",
+    "django.RawQuerySet": "_result_cache",
+    "mongoengine.BaseQuerySet": "_result_cache",
+    "peewee.BaseQuery": "_cursor_wrapper",
+    "pymongo.Cursor": "_id",
+    "pymongo.AsyncCursor": "_id",
+    "sqlalchemy.Query": "",
+    "sqlalchemy.Session": "",
+    "sqlalchemy.AsyncSession": "",
+}
+_MAX_TYPES = 512
+# Files, connections and collections are finished results, whatever their names.
+_OF_FINISHED = ("read", "write", "recv", "receive", "__len__")
+
+
+class Head(NamedTuple):
+    status: int
+    headers: Mapping[str, str]
+
+
+class Shape(NamedTuple):
+    """What the type of a result says."""
+
+    # This keeps the id of the type in use.
+    kind: type
+    status_attribute: str | None = None
+    rows_attribute: str | None = None
+    is_stream: bool = False
+
+    def head_of(self, result: Any) -> Head | None:
+        """None unless the result is a response."""
+        if self.status_attribute:
+            with suppress(Exception):  # A subclass is code of others.
+                return Head(int(getattr(result, self.status_attribute)), result.headers)
+        return None
+
+    def is_unrun_query(self, result: object) -> bool:
+        return self.rows_attribute is not None and stored_in(result).get(self.rows_attribute) is None
+
+
+# A type need not be hashable.
+_shapes: dict[int, Shape] = {}
+
+
+def shape_of(kind: type) -> Shape:
+    if shape := _shapes.get(id(kind)):
+        return shape
+    shape = Shape(kind)
+    with suppress(Exception):  # A metaclass is code of others.
+        names = [f"{package_of(base)}.{base.__name__}" for base in kind.__mro__]
+        status, rows = (
+            next((known[n] for n in names if n in known), None) for known in (_RESPONSES, _QUERIES)
+        )
+        shape = Shape(kind, status, rows, _is_stream(kind))
+    if len(_shapes) >= _MAX_TYPES:
+        _shapes.clear()
+    _shapes[id(kind)] = shape
+    return shape
+
+
+def is_of_a_database(*objects: object) -> bool:
+    """Whether one of them is a connection, a session or a transaction."""
+    return any(hasattr(type(each), name) for each in objects for name in ("execute", "commit"))
+
+
+def _is_stream(kind: type) -> bool:
+    def has(*names: str) -> bool:
+        return any(hasattr(kind, name) for name in names)
+
+    if kind is AsyncGeneratorType:
+        return True
+    names = " ".join(base.__name__ for base in kind.__mro__)
+    if "StreamManager" in names or "ResponseContextManager" in names:
+        return has("__enter__", "__aenter__")
+    yields = has("__next__", "__aiter__") or (has("__iter__") and has("close"))
+    return "Stream" in names and yields and not has(*_OF_FINISHED)
