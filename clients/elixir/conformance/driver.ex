@@ -61,10 +61,23 @@ defmodule Brama.ConformanceDriver do
     details = [class: command["class"], retry_after: command["retry_after_ms"]]
 
     case command["outcome"] do
-      "success" -> Brama.release(permit, :success)
-      "failure" -> Brama.release(permit, {:failure, command["reason"], details})
-      "ignored" -> Brama.release(permit, :ignore)
-      "cancelled" -> :ok
+      "success" ->
+        Brama.release(permit, :success)
+
+      "response" ->
+        Brama.release(permit, Brama.Decorator.default_error_handler(response(command)))
+
+      "failure" when is_map_key(command, "status") ->
+        Brama.release(permit, {:failure, {:http, command["status"]}})
+
+      "failure" ->
+        Brama.release(permit, {:failure, command["reason"], details})
+
+      "ignored" ->
+        Brama.release(permit, :ignore)
+
+      "cancelled" ->
+        :ok
     end
 
     {Agent.stop(owner, :shutdown), state}
@@ -126,7 +139,9 @@ defmodule Brama.ConformanceDriver do
   defp run("register", %{"policy" => policy} = command) do
     {named, further} = Map.split(policy, Map.keys(@options))
     opts = [policy: further] ++ for({name, value} <- named, do: {@options[name], value})
-    opts = [follow_deployment: command["follow_deployment"] == true] ++ opts
+
+    opts =
+      for(%{"follow_deployment" => follow} <- [command], do: {:follow_deployment, follow}) ++ opts
 
     with {:error, :already_registered} <-
            Brama.register(identifier(command), opts ++ scope(command)),
@@ -203,6 +218,8 @@ defmodule Brama.ConformanceDriver do
     :counters.add(counts, if(result == :rejected, do: 2, else: 1), 1)
     result
   end
+
+  defp response(command), do: {:ok, {{~c"HTTP/1.1", command["status"], ~c""}, [], ~c""}}
 
   defp identifier(command), do: command["name"]["identifier"]
   defp scope(command), do: [scope: command["name"]["scope"]]

@@ -29,7 +29,7 @@ defmodule Brama do
 
   Takes `:metadata`, the options of `Brama.Policy`, and `:timeout`, `:drop_limit`, `:classify` and
   `:reason` for the calls of this VM (see `call/3`). A circuit that exists in the cluster keeps its
-  state. It also keeps its policy, except with `follow_deployment: true`. Waits for the cluster for
+  state. `Brama.Policy` says when it takes these options. Waits for the cluster for
   at most `acquire_timeout`, and succeeds without it.
   `:already_registered` is about this VM, so each replica can match on `{:ok, _}`.
 
@@ -50,7 +50,7 @@ defmodule Brama do
   at the first call, and raises `Brama.Error` if these are invalid.
 
     * `:error_handler` maps the result to a `t:Brama.Outcome.verdict/0`. The default is
-      `Brama.Decorator.default_error_handler/1`. `Brama.HTTP.error_handler/1` classifies responses.
+      `Brama.Decorator.default_error_handler/1`, which also judges HTTP responses.
     * `:fallback` gets the status if the call is rejected, and gives the result. Without it, the
       result is `{:error, status}`.
     * `:timeout` runs `fun` in a task, and kills that at the deadline. The result is then
@@ -58,7 +58,8 @@ defmodule Brama do
       The task has a copy of the caller's process dictionary. If it ends in time, the caller gets
       the changed entries, except those with a pid, a port or a reference.
     * `:drop_limit`: if the calling process is killed or shut down after at least this time, the
-      call is a failure of the class `timeout`. Otherwise it is ignored.
+      call is a failure of the class `timeout`. Otherwise it is ignored. Without this option, it is
+      such a failure if it has run far longer than calls normally do, while none has succeeded.
     * `:classify` maps the exception or the reason of a failure to its class, `:ignore`, or `nil` for
       the default.
     * `:reason` maps it to the text that the fleet and rejected callers see, or `nil` for the

@@ -276,7 +276,7 @@ defmodule Brama.FactsTest do
     end
   end
 
-  test "the handler classifies the responses of each library, and the default does not" do
+  test "the handler classifies the responses of each library" do
     headers = [{"Retry-After", "2"}]
 
     for result <- [
@@ -287,8 +287,12 @@ defmodule Brama.FactsTest do
           &{:ok, &1, headers, make_ref()},
           &{:ok, &1, headers}
         ] do
-      for status <- [200, 401, 404], do: assert(HTTP.error_handler(result.(status)) == :success)
-      assert Brama.Decorator.default_error_handler(result.(503)) in [:success, :ignore]
+      assert HTTP.error_handler(result.(200)) == :success
+
+      for status <- [401, 404] do
+        outcome = Classifier.of_verdict(HTTP.error_handler(result.(status)))
+        assert {outcome.kind, outcome.client_error} == {:successes, status}
+      end
 
       for status <- [429, 503] do
         outcome = Outcome.prepare(Classifier.of_verdict(HTTP.error_handler(result.(status))))

@@ -7,11 +7,14 @@ defmodule Brama.ConnectionManager do
   use GenServer
 
   alias Brama.{Log, Policy, Status}
-  alias Brama.Admission.{Backup, Gate}
+  alias Brama.Admission.{Backup, Callers, Gate}
   alias Brama.Base.{CallOptions, Name, Settings}
   alias Brama.Session.Circuit
 
   @cleanup %{cleanup_interval: 10_000, inactive_threshold: 86_400_000}
+  # Above this number of circuits, the VM forgets those that were idle for longest, in steps.
+  @max_circuits 10_000
+  @step 1_000
   # What the defaults have beside a policy.
   @further [:follow_deployment | Map.keys(@cleanup)]
 
@@ -51,7 +54,8 @@ defmodule Brama.ConnectionManager do
         name: name,
         status: Status.new(identifier, scope, policy, opts[:metadata] || %{}),
         policy: policy,
-        follows: options[:follow_deployment] == true,
+        follows:
+          Map.get(options, :follow_deployment, if(follows_by_default?(opts), do: :by_default)),
         options:
           CallOptions.merge(Settings.get().call_options, if(by == :register, do: opts, else: [])),
         declared: by == :register
@@ -61,6 +65,12 @@ defmodule Brama.ConnectionManager do
       {how, pid, backup}
     end
   end
+
+  # Only a stated service does, because programs share the default name.
+  @doc false
+  @spec follows_by_default?(keyword()) :: boolean()
+  def follows_by_default?(opts),
+    do: Policy.given?(opts) and Settings.get().names_service
 
   # A guarded call does not fail for what this finds. Nothing fails for the options of calls,
   # because Brama 1.1.0 from Hex ignores them.
@@ -99,7 +109,8 @@ defmodule Brama.ConnectionManager do
     {:ok,
      schedule(%{
        config: :ets.lookup_element(__MODULE__, :defaults, 2) || configured!(),
-       timer: nil
+       timer: nil,
+       starts: 0
      })}
   end
 
@@ -108,8 +119,14 @@ defmodule Brama.ConnectionManager do
   def handle_call({:whereis, name}, _from, state), do: {:reply, running(name), state}
 
   def handle_call({:start, backup}, _from, state) do
-    pid = running(backup.name)
-    {:reply, if(pid, do: {:running, pid}, else: {:started, start(backup)}), state}
+    case running(backup.name) do
+      nil ->
+        if rem(state.starts, @step) == 0, do: forget_idle(Gate.size() + @step - @max_circuits)
+        {:reply, {:started, start(backup)}, %{state | starts: state.starts + 1}}
+
+      pid ->
+        {:reply, {:running, pid}, state}
+    end
   end
 
   def handle_call({:merge, changes}, from, state),
@@ -131,6 +148,14 @@ defmodule Brama.ConnectionManager do
     running(name)
     {:noreply, state}
   end
+
+  defp forget_idle(count) when count > 0 do
+    busy = Callers.circuits()
+    idle = Enum.reject(Gate.by_idle_time(), fn {_since, pid} -> pid in busy end)
+    for {since, pid} <- Enum.take(idle, count), do: send(pid, {:forget, since})
+  end
+
+  defp forget_idle(_count), do: []
 
   # The gate of a circuit that has crashed stays, so callers keep its last decision meanwhile.
   defp running(name) do

@@ -15,6 +15,8 @@ defmodule Brama.Decorator do
   applies this one, too, and its limits hold: see the migration page.
   """
 
+  alias Brama.Outcome.Response
+
   defmacro __using__(_opts) do
     quote do
       import Brama.Decorator, only: [circuit_breaker: 1]
@@ -43,18 +45,23 @@ defmodule Brama.Decorator do
   `:ok` and `{:ok, ..}` are successes, and `{:error, reason}` is a failure. If that reason is a text,
   the verdict has the option `stated: false`, which keeps the text in this VM.
 
+  A response of `:httpc`, Req, Finch, Tesla, HTTPoison or hackney has the verdict of
+  `Brama.HTTP.error_handler/1`, also without `:ok`.
+
   Other results are ignored. In a probe, a guarded call takes them as successes, unless they look
   like errors: `:error`, `:timeout`, `:ignore`, an exception, or a tuple of `:error` or `:exit`.
   `{:deny, _}`, `:full` and `:blown` of local limiters are no successes either.
   """
   @spec default_error_handler(term()) :: Brama.Outcome.verdict()
-  def default_error_handler(result) when result == :ok when elem(result, 0) == :ok, do: :success
+  def default_error_handler(result), do: Response.of_known(result) || by_tag(result)
 
-  def default_error_handler({:error, text}) when is_binary(text),
+  defp by_tag(result) when result == :ok when elem(result, 0) == :ok, do: :success
+
+  defp by_tag({:error, text}) when is_binary(text),
     do: {:failure, text, stated: false}
 
-  def default_error_handler({:error, reason}), do: {:failure, reason}
-  def default_error_handler(_), do: :ignore
+  defp by_tag({:error, reason}), do: {:failure, reason}
+  defp by_tag(_), do: :ignore
 
   @doc "Registers a circuit, unless this VM has done so."
   @spec ensure_registered(Brama.id()) :: :ok

@@ -35,11 +35,17 @@ defmodule Brama.Outcome do
   # The term is `hidden` from rejected callers if the program has chosen the reason, or if it is
   # the message with which a database has refused a value.
   #
+  # `client_error` is the 4xx of a success. `unrun` marks a query that has not run, and `wrong` a
+  # wrong request.
+  #
   # `names`, `rejected_by` and `pool_timeout` come from `Brama.Outcome.Failure`, and `facts` from
   # `Brama.Outcome.Facts`. `class_facts` only repeat the class, so a report has them only together
   # with `duration_ms`.
   defstruct [:kind, :reason, :chosen, :class, :rule, :generation, :permit_id, :rejected_by] ++
               [
+                client_error: nil,
+                unrun: false,
+                wrong: false,
                 text: nil,
                 summary: nil,
                 facts: nil,

@@ -14,8 +14,8 @@ defmodule Brama.Policy do
   | `:adaptive` | `false` | sheds load by the results of the whole fleet, instead of opening for all; needs a cluster |
   | `:policy` | | a map with further fields of the HTTP API's policy; all but `classes` need a cluster |
 
-  With `follow_deployment: true`, the newest VM of the `service` sets these options, also for a
-  circuit that exists. Otherwise that circuit keeps its own, and the log says which differ.
+  If the program states its `service`, its newest VM also sets these options for a circuit that
+  exists, unless another service uses that. `:follow_deployment` decides this explicitly.
 
   An unknown option, or an unknown field in `:policy`, causes a warning.
   """
@@ -70,6 +70,10 @@ defmodule Brama.Policy do
         do: {:error, Error.invalid("#{key} must be #{expected}, got #{inspect(value)}")}
     end)
   end
+
+  @doc false
+  @spec given?(Enumerable.t()) :: boolean()
+  def given?(opts), do: Enum.any?(opts, fn {key, _} -> key in @options end)
 
   defp normalize({:expiry, never}) when never in [nil, :infinity], do: {:expiry, :never}
   defp normalize({:max_attempts, :infinity}), do: {:max_attempts, nil}

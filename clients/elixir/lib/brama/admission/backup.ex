@@ -8,7 +8,7 @@ defmodule Brama.Admission.Backup do
   alias Brama.Base.{CallOptions, Name}
 
   # Only a standalone client keeps its `breaker`. Any other gets the state from the cluster.
-  defstruct [:name, :status, :policy, :options, :breaker, declared: false, follows: false]
+  defstruct [:name, :status, :policy, :options, :breaker, :follows, declared: false]
 
   @type t :: %__MODULE__{
           name: Name.t(),
@@ -17,7 +17,7 @@ defmodule Brama.Admission.Backup do
           options: CallOptions.t(),
           breaker: OfflineBreaker.t() | nil,
           declared: boolean(),
-          follows: boolean()
+          follows: boolean() | :by_default | nil
         }
 
   @spec create_table() :: :ets.table()

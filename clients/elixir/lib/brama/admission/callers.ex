@@ -94,6 +94,15 @@ defmodule Brama.Admission.Callers do
     for({pid, _, _} <- rows, do: pid) ++ for({{:held, pid}, _} <- rows, do: pid)
   end
 
+  @doc "The processes of the circuits that have running calls."
+  @spec circuits() :: MapSet.t(pid())
+  def circuits do
+    for {_, _, calls} <- :ets.tab2list(__MODULE__),
+        {circuit, _} <- calls,
+        into: MapSet.new(),
+        do: circuit
+  end
+
   @doc "Removes the permits that a process holds from `available?`, and returns them."
   @spec take_held(pid()) :: [Permit.t()]
   def take_held(pid),

@@ -17,12 +17,12 @@ defmodule Brama.Admission.Gate do
   # rejected.
 
   alias Brama.Status
-  alias Brama.Admission.{Decide, Readiness, WorkQueue}
+  alias Brama.Admission.{Decide, Hangs, Readiness, WorkQueue}
   alias Brama.Base.{Clock, Name}
 
   defstruct [:pid, :admit, :epoch, :status, :retry_at, :slow_ms, :every_ms, :successes, :shared] ++
-              [:pause, :slot, :cause, :counts_at, :down, :readiness] ++
-              [probing: false, follows: false, options: %{}]
+              [:pause, :slot, :cause, :counts_at, :down, :readiness, :hangs] ++
+              [probing: false, follows: nil, options: %{}, status_rules: %{}]
 
   @type t :: %__MODULE__{}
 
@@ -30,13 +30,14 @@ defmodule Brama.Admission.Gate do
   @retired -(2 ** 62)
   # The indexes in `shared`: the rejected and the ignored calls, the time of the last success, the
   # count of successes that wakes the process, whether a report waits, since when the circuit is
-  # idle, and whether the log knows of rejections.
+  # idle, whether the log knows of rejections, and whether the VM has forgotten the circuit.
   @counters %{rejected: 1, ignored: 2}
   @last_success 3
   @wake_at 4
   @waiting 5
   @idle_since 6
   @rejecting 7
+  @forgotten 8
   # The value at `@rejecting` is 0 at first. The first rejected call tells the circuit's process,
   # which tells the log.
   @told_circuit 1
@@ -46,7 +47,12 @@ defmodule Brama.Admission.Gate do
 
   @spec new() :: t()
   def new,
-    do: %__MODULE__{pid: self(), successes: :atomics.new(1, []), shared: :atomics.new(7, [])}
+    do: %__MODULE__{
+      pid: self(),
+      successes: :atomics.new(1, []),
+      shared: :atomics.new(8, []),
+      hangs: Hangs.new()
+    }
 
   @spec create_table() :: :ets.table()
   def create_table, do: :ets.new(__MODULE__, [:named_table, :public, read_concurrency: true])
@@ -85,6 +91,27 @@ defmodule Brama.Admission.Gate do
     :atomics.put(gate.shared, @waiting, if(waiting?, do: 1, else: 0))
     :atomics.put(gate.shared, @idle_since, idle_since || @never)
   end
+
+  @doc "The circuits that may be removed, the one that is idle for longest first."
+  @spec by_idle_time() :: [{integer(), pid()}]
+  def by_idle_time do
+    Enum.sort(
+      for {pid, successes, shared} <- counters(),
+          since = :atomics.get(shared, @idle_since),
+          since != @never and not waiting?(successes, shared),
+          do: {since, pid}
+    )
+  end
+
+  @doc "Ends the counting for a circuit that stops, unless a success has come meanwhile."
+  @spec forget(t()) :: boolean()
+  def forget(gate) do
+    :atomics.compare_exchange(gate.successes, 1, 0, @retired) == :ok and
+      :atomics.put(gate.shared, @forgotten, 1) == :ok
+  end
+
+  @spec forgotten?(t()) :: boolean()
+  def forgotten?(gate), do: :atomics.get(gate.shared, @forgotten) == 1
 
   defp counters do
     # Select only these three fields, so that the rest of each gate is not copied.

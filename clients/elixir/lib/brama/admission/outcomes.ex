@@ -24,6 +24,7 @@ defmodule Brama.Admission.Outcomes do
   @crowded 64
   # A `Brama.Outcome.Reason` holds an error of any size, so only so many items keep theirs.
   @max_errors 8
+  # An item has at most so many classes, and so many statuses of client errors.
   @max_classes 16
   @max_facts 16
   # The facts of an item end at this size, so that all items of a circuit fit into one request.
@@ -128,7 +129,7 @@ defmodule Brama.Admission.Outcomes do
   # `summary` and `classes` count a slow call when it becomes slow, and `results` and
   # `result_classes` at its end. `consecutive` has the sampled calls.
   defp item(%{generation: generation, permit_id: id}) do
-    [:summary, :classes, :results, :result_classes, :consecutive, :details]
+    [:summary, :classes, :results, :result_classes, :consecutive, :client_errors, :details]
     |> Map.from_keys(%{})
     |> Map.merge(%{generation: generation, permit_id: id, began: Clock.stamp()})
     |> Map.merge(%{rule: :any, slow: false, period: nil, count: 0, facts: []})
@@ -175,6 +176,7 @@ defmodule Brama.Admission.Outcomes do
         results: summarize(item.results, kind, outcome.count),
         result_classes: classify(item.result_classes, outcome.class, outcome.count),
         consecutive: summarize(item.consecutive, kind, outcome.sampled),
+        client_errors: classify(item.client_errors, outcome.client_error, outcome.count),
         details: Map.merge(item.details, outcome.details),
         rule: if(kind == :failures, do: outcome.rule, else: item.rule),
         slow: item.slow or outcome.was_slow
@@ -214,6 +216,7 @@ defmodule Brama.Admission.Outcomes do
     item
     |> Map.take([:generation, :permit_id, :summary, :classes])
     |> Map.put(:facts, if(facts != [], do: facts))
+    |> Map.put(:client_errors, if(item.client_errors != %{}, do: item.client_errors))
     |> Map.put(:sample, sample.(:summary))
     |> Map.put(:results, if(item.slow || item.period[:slow], do: results))
     |> Map.put(

@@ -93,6 +93,7 @@ defmodule Brama.Admission.Recorder do
           probing: Probes.guarded?(circuit),
           options: circuit.options,
           follows: circuit.follows,
+          status_rules: State.status_rules(circuit),
           retry_at: State.retry_at(circuit),
           counts_at:
             if(admit == :none and counts_rejection?(circuit), do: circuit.reports.own.probe_at)
@@ -195,7 +196,7 @@ defmodule Brama.Admission.Recorder do
   defp note(circuit, _outcome, _time), do: circuit
 
   # `offline.generation` is set while the item is due, and a failure then still belongs in it.
-  defp note_offline(circuit, %{kind: :failures}, _epoch, _started) do
+  defp note_offline(circuit, %{kind: :failures, wrong: false}, _epoch, _started) do
     if circuit.reports.offline.generation || State.cut_off?(circuit),
       do: update_in(circuit.reports.offline, &OfflineCalls.failure/1),
       else: circuit
@@ -203,11 +204,11 @@ defmodule Brama.Admission.Recorder do
 
   defp note_offline(
          %{breaker: %{state: :half_open, generation: local}} = circuit,
-         %{kind: :successes},
+         %{kind: kind},
          {_, _, local},
          started
        )
-       when started != nil do
+       when kind in [:successes, :failures] and started != nil do
     began = System.convert_time_unit(started, :native, :millisecond)
 
     if State.cut_off?(circuit),
@@ -301,7 +302,11 @@ defmodule Brama.Admission.Recorder do
 
   # The circuit has no view yet, and this call could not wait for one. Count it, so that an offline
   # breaker that takes over later begins with these failures.
-  defp feed_breaker(%{breaker: nil, view: %{admit: :missing}} = circuit, %{kind: kind}, nil)
+  defp feed_breaker(
+         %{breaker: nil, view: %{admit: :missing}} = circuit,
+         %{kind: kind, wrong: false},
+         nil
+       )
        when kind in [:successes, :failures],
        do: update_in(circuit.status.failure_count, &if(kind == :failures, do: &1 + 1, else: 0))
 
@@ -309,7 +314,7 @@ defmodule Brama.Admission.Recorder do
 
   defp record_locally(
          %{breaker: %{state: :half_open, inherited: true}} = circuit,
-         %{kind: :failures} = outcome
+         %{kind: :failures, wrong: false} = outcome
        ),
        do:
          circuit.breaker
@@ -342,7 +347,7 @@ defmodule Brama.Admission.Recorder do
   defp follow_own(%{view: %{admit: :missing}} = circuit, _outcome), do: circuit
   defp follow_own(circuit, %{kind: :successes}), do: put_in(circuit.reports.own, %OwnBreaker{})
 
-  defp follow_own(circuit, %{kind: :failures, count: count}),
+  defp follow_own(circuit, %{kind: :failures, wrong: false, count: count}),
     do: add_own(circuit, :failures, count)
 
   defp follow_own(circuit, _outcome), do: circuit
@@ -398,7 +403,7 @@ defmodule Brama.Admission.Recorder do
          %{view: %{report: %{"rates" => true}, offline: %{rate: rate} = rules}} = circuit,
          outcome
        )
-       when rate != nil and outcome.kind in [:successes, :failures] do
+       when rate != nil and outcome.kind in [:successes, :failures] and not outcome.wrong do
     circuit =
       update_in(circuit.reports.window, &Window.add(&1, rules, outcome.kind, outcome.count))
 
@@ -459,6 +464,15 @@ defmodule Brama.Admission.Recorder do
   defp follow_run({%{reports: reports} = circuit, %{kind: :successes} = outcome}) do
     circuit = %{circuit | reports: %{reports | runs: %{}, next_success: false}}
     {urgent_if(put_in(circuit.status.failure_count, 0), reports.next_success), outcome}
+  end
+
+  defp follow_run(
+         {%{reports: reports, view: %{report: report}} = circuit, %{wrong: true} = outcome}
+       )
+       when outcome.kind == :failures do
+    exact? = report["failures"] == true and report["share"] == nil
+    circuit = put_in(circuit.reports.next_success, reports.next_success or exact?)
+    {urgent_if(circuit, report["failures"]), outcome}
   end
 
   defp follow_run(

@@ -7,16 +7,19 @@ defmodule Brama.Admission.Running do
   # time, see "Stalls" in docs/internals/mechanisms.md.
 
   alias Brama.{Outcome, Permit}
-  alias Brama.Admission.{Decide, Gate, Load, Probes, Recorder, SlotOwner, State}
+  alias Brama.Admission.{Decide, Gate, Hangs, Load, Probes, Recorder, SlotOwner, State}
   alias Brama.Admission.Siblings.Cancellations
   alias Brama.Base.{Clock, Telemetry}
   alias Brama.Outcome.{Classifier, Failure}
 
   # `calls` and `probes` go by monitors. A probe has those of its overdue siblings in `passed`.
   # `nests_in` is the epoch in which the rejection of an inner call has failed a probe.
-  defstruct [:nests_in, calls: %{}, probes: []]
+  # `unrun` counts the tests of the dependency in a row that have returned a query which has not run.
+  defstruct [:nests_in, calls: %{}, probes: [], unrun: 0]
 
   @type t :: %__MODULE__{}
+
+  @max_unrun 3
 
   # Only a probe has `permit.expires`, the time after which another call may probe.
   @spec track(State.t(), Permit.t(), Decide.caller()) :: State.t()
@@ -104,7 +107,22 @@ defmodule Brama.Admission.Running do
     if own?, do: put_in(circuit.running.nests_in, permit.epoch), else: circuit
   end
 
+  # Such a query shows nothing, but must not hold a circuit down for ever.
+  defp count_unrun(circuit, permit, %{unrun: true} = outcome) do
+    if permit.expires || circuit.gate.down do
+      unrun = rem(circuit.running.unrun + 1, @max_unrun)
+
+      {put_in(circuit.running.unrun, unrun),
+       if(unrun == 0, do: %{outcome | kind: :successes}, else: outcome)}
+    else
+      {circuit, outcome}
+    end
+  end
+
+  defp count_unrun(circuit, _permit, outcome), do: {put_in(circuit.running.unrun, 0), outcome}
+
   defp finish(circuit, permit, outcome) do
+    {circuit, outcome} = count_unrun(circuit, permit, outcome)
     paused? = Permit.paused?(permit)
     if outcome.kind == :successes, do: Gate.note_success(circuit.gate)
 
@@ -146,14 +164,25 @@ defmodule Brama.Admission.Running do
   @doc "Ends a call whose process has exited, for a cause of `Failure.of_exit/3`."
   @spec abandon(State.t(), Permit.t(), term()) :: State.t()
   def abandon(circuit, permit, cause) do
-    # Some programs enforce a timeout by killing the caller. The option `drop_limit` says from which
-    # duration on a cancellation means that.
-    limit = permit.options[:drop_limit]
-    late? = limit != nil and Clock.passed?(Permit.admitted_at(permit) + limit)
-    ending = if cause == :cancelled, do: if(late?, do: :dropped, else: :cancelled)
-    outcome = Classifier.of_exit(if ending == :dropped, do: :timeout, else: cause)
+    timeout = if cause == :cancelled, do: as_timeout(circuit, permit)
+    ending = if cause == :cancelled, do: if(timeout, do: :dropped, else: :cancelled)
+    outcome = timeout || Classifier.of_exit(cause)
     if permit.monitor == nil, do: Load.finish(permit, outcome)
     end_for_caller(circuit, permit, Load.timed(outcome, permit), ending)
+  end
+
+  # Programs enforce a timeout by killing the caller. With `drop_limit: :infinity`, none counts.
+  defp as_timeout(_circuit, %{options: %{drop_limit: limit}} = permit) do
+    if limit != nil and Clock.passed?(Permit.admitted_at(permit) + limit),
+      do: Classifier.of_exit(:timeout)
+  end
+
+  defp as_timeout(circuit, permit) do
+    blamed? = Cancellations.blames?(circuit.admission.cancellations, permit.monitor, Clock.now())
+
+    if not blamed? and Hangs.counts?(circuit.gate.hangs, permit) and
+         not match?({:stopping, _}, :init.get_status()),
+       do: Classifier.of_hang(Clock.now() - Permit.admitted_at(permit))
   end
 
   @doc "Ends the probes of the cluster as ignored, which gives their permits back."

@@ -50,8 +50,8 @@ defmodule Brama.Admission.State do
     :admission,
     running: %Running{},
     registration: %Registration{},
-    # The option `follow_deployment`.
-    follows: false,
+    # The option `follow_deployment`. If that is not set, `:by_default` or `nil`.
+    follows: nil,
     view: %View{},
     reasons: [],
     # The revision of the last view in which the circuit existed.
@@ -135,9 +135,10 @@ defmodule Brama.Admission.State do
 
   @doc "Turns `follow_deployment` on for a circuit that has begun without it."
   @spec follow(t(), Backup.t()) :: t()
-  def follow(%{follows: false} = circuit, %{follows: true} = backup) do
+  def follow(%{follows: old} = circuit, %{follows: new} = backup)
+      when (new == true and old != true) or (new == :by_default and old == nil) do
     circuit =
-      unanswered(%{circuit | follows: true, policy: Map.merge(circuit.policy, backup.policy)})
+      unanswered(%{circuit | follows: new, policy: Map.merge(circuit.policy, backup.policy)})
 
     # A standalone client applies the policy itself. Any other client asks for a report at once,
     # because each report carries the registration.
@@ -146,6 +147,7 @@ defmodule Brama.Admission.State do
       else: Recorder.request(circuit, :urgent)
   end
 
+  def follow(%{follows: nil} = circuit, %{follows: false}), do: %{circuit | follows: false}
   def follow(circuit, _backup), do: circuit
 
   # This has nothing to do with `local: :unanswered`, which is about permits.
@@ -361,7 +363,31 @@ defmodule Brama.Admission.State do
 
   @doc "Applies the policy's rules for classes (kinds of failures, such as `503`) to an outcome."
   @spec classify(t(), Outcome.t()) :: Outcome.t()
-  def classify(circuit, outcome), do: Classifier.apply_rules(outcome, classes(circuit))
+  def classify(circuit, outcome) do
+    classes = classes(circuit)
+    outcome = Classifier.apply_rules(outcome, classes)
+
+    # Only an adaptive circuit spares a wrong request, and only if no user has a rule for it.
+    if outcome.wrong and (stated?(classes[outcome.rule]) or not adaptive?(circuit)),
+      do: %{outcome | wrong: false},
+      else: outcome
+  end
+
+  @doc "For each class of a 4xx for which a user has a rule: whether that rule counts failures."
+  @spec status_rules(t()) :: %{String.t() => boolean()}
+  def status_rules(circuit) do
+    for {"4" <> _ = class, rule} <- classes(circuit),
+        stated?(rule),
+        into: %{},
+        do: {class, rule["ignored"] != true}
+  end
+
+  defp stated?(rule), do: rule != nil and rule["implied"] != true
+
+  defp adaptive?(%{view: %{admit: :missing}} = circuit),
+    do: Policy.to_wire(circuit.policy)["adaptive"] == true
+
+  defp adaptive?(circuit), do: circuit.view.report["load"] == true
 
   # Without a view, the rules for classes come from the policy that the program has declared.
   defp classes(%{view: %{admit: :missing}, policy: %{policy: _} = policy} = circuit),
@@ -534,8 +560,8 @@ defmodule Brama.Admission.State do
 
   # A missing circuit exists again. A VM with an older policy may have created it, so this VM sends
   # its policy again.
-  defp follow_again(%{follows: true, registration: %{answered: false}, view: view} = circuit)
-       when view.admit != :missing,
+  defp follow_again(%{registration: %{answered: false}, view: view} = circuit)
+       when circuit.follows in [true, :by_default] and view.admit != :missing,
        do: Recorder.request(circuit, :urgent)
 
   defp follow_again(circuit), do: circuit
@@ -762,6 +788,6 @@ defmodule Brama.Admission.State do
 
   # With `follow_deployment`, `policy` is sent to the cluster as the policy of the code. A change
   # through `Brama.configure/2` is one by hand, and must not become a part of it.
-  def configure(%{follows: true} = circuit, _changes), do: circuit
+  def configure(circuit, _changes) when circuit.follows in [true, :by_default], do: circuit
   def configure(circuit, changes), do: %{circuit | policy: Map.merge(circuit.policy, changes)}
 end

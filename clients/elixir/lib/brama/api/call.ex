@@ -5,9 +5,9 @@ defmodule Brama.API.Call do
 
   alias Brama.{ConnectionManager, Decorator, Outcome, Permit, Status}
   alias Brama.API.Deadline
-  alias Brama.Admission.{Callers, Decide, Events, Gate, Load, SlotOwner}
+  alias Brama.Admission.{Callers, Decide, Events, Gate, Hangs, Load, SlotOwner}
   alias Brama.Base.{CallOptions, Clock, Name, Stalls, Telemetry}
-  alias Brama.Outcome.{Classifier, Unseen}
+  alias Brama.Outcome.{Classifier, Response, Unseen}
   alias Brama.Session.Circuit
 
   @spec run(Brama.id(), (-> term()), keyword()) :: term()
@@ -51,7 +51,7 @@ defmodule Brama.API.Call do
     try do
       case Deadline.run(fun, permit.options[:timeout]) do
         {:ok, result} ->
-          {result, outcome(verdict(result, error_handler, permit), permit)}
+          {result, of_result(result, error_handler, permit)}
 
         :timeout ->
           {{:error, :timeout}, Classifier.of_verdict({:failure, :timeout, class: :timeout})}
@@ -66,10 +66,18 @@ defmodule Brama.API.Call do
         Callers.leave(outer)
         finish(permit, outcome)
         Unseen.check(result, permit.gate.status)
-        if !own_handler, do: Unseen.check_response(result, permit.gate.status)
         result
     end
   end
+
+  defp of_result(result, handler, permit) do
+    if Unseen.query?(result) and built_in?(handler),
+      do: %Outcome{kind: :ignored, unrun: true},
+      else: outcome(verdict(result, handler, permit), permit)
+  end
+
+  defp built_in?(handler),
+    do: handler in [&Decorator.default_error_handler/1, &Brama.HTTP.error_handler/1]
 
   # The default handler ignores results that it does not know. If it did so for a probe, a healthy
   # dependency would never close its circuit.
@@ -77,7 +85,7 @@ defmodule Brama.API.Call do
     verdict = unstated(handler.(result), result)
 
     if verdict == :ignore and permit.expires != nil and
-         handler in [&Decorator.default_error_handler/1, &Brama.HTTP.error_handler/1] and
+         built_in?(handler) and
          not error?(result),
        do: :success,
        else: verdict
@@ -107,18 +115,26 @@ defmodule Brama.API.Call do
 
     gate = Gate.lookup(name)
 
-    if gate && (gate.follows or opts[:follow_deployment] != true) do
+    if gate && not begins_to_follow?(gate, opts) do
       admit(permit(gate, opts, asked), take_permit(name), via)
     else
       case ConnectionManager.start_circuit(identifier, opts, :call) do
         {:error, error} -> raise error
-        {:running, pid, %{follows: true} = backup} -> Circuit.call(pid, {:follow, backup}, :ok)
+        {:running, pid, backup} -> Circuit.call(pid, {:follow, backup}, :ok)
         _ -> :ok
       end
 
       with {:ok, permit} <- acquire(identifier, opts, via, asked),
            do: {:ok, %{permit | started: System.monotonic_time()}}
     end
+  end
+
+  # The first use of a circuit can have come without its policy.
+  defp begins_to_follow?(%{follows: true}, _opts), do: false
+
+  defp begins_to_follow?(gate, opts) do
+    opts[:follow_deployment] == true or
+      (gate.follows == nil and ConnectionManager.follows_by_default?(opts))
   end
 
   @spec available?(Name.t()) :: boolean()
@@ -160,18 +176,23 @@ defmodule Brama.API.Call do
   @spec release(Permit.t(), Outcome.verdict()) :: :ok
   def release(permit, verdict), do: finish(permit, outcome(verdict, permit))
 
-  # `Brama.HTTP` does not know the circuit. Only an adaptive circuit has slots.
-  defp outcome({:failure, _, [response: :forbidden]}, %{gate: %{slot: nil}}),
-    do: Classifier.of_verdict(:success)
-
-  defp outcome(verdict, permit), do: Classifier.of_verdict(verdict, permit.options)
+  # Only an adaptive circuit has slots.
+  defp outcome(verdict, %{gate: gate} = permit) do
+    verdict
+    |> Response.for_circuit(gate.slot != nil, gate.status_rules)
+    |> Classifier.of_verdict(permit.options)
+  end
 
   defp finish(%Permit{gate: gate} = permit, outcome) do
     if permit.monitor == nil, do: Load.finish(permit, outcome)
 
+    if outcome.kind == :successes and outcome.client_error == nil,
+      do: Hangs.note_success(gate.hangs, permit)
+
     plain? =
       permit.monitor == nil and gate.admit == :all and not permit.nested and
-        outcome.metadata == %{} and not Clock.passed?(permit.slow_at)
+        outcome.metadata == %{} and outcome.client_error == nil and
+        not Clock.passed?(permit.slow_at)
 
     Telemetry.execute(
       cond do
@@ -186,14 +207,32 @@ defmodule Brama.API.Call do
           [Events.call_stop(gate.status, :ignored, permit.started)]
 
         true ->
-          tell_circuit(gate.pid, %{permit | gate: nil}, Load.timed(outcome, permit))
+          tell_circuit(gate, %{permit | gate: nil}, Load.timed(outcome, permit))
       end
     )
   end
 
-  defp tell_circuit(pid, permit, outcome) do
-    with :needs_text <- Circuit.call(pid, {:release, permit, outcome}, []),
-         do: Circuit.call(pid, {:release, permit, Outcome.prepare(outcome)}, [])
+  defp tell_circuit(gate, permit, outcome) do
+    case Circuit.call(gate.pid, {:release, permit, outcome}, :gone) do
+      :needs_text ->
+        tell_circuit(gate, permit, Outcome.prepare(outcome))
+
+      :gone ->
+        if Gate.forgotten?(gate), do: tell_successor(gate.status, permit, outcome), else: []
+
+      events ->
+        events
+    end
+  end
+
+  # The VM has forgotten the circuit just as this call began. Its outcome counts in the totals.
+  defp tell_successor(%{identifier: identifier, scope: scope}, permit, outcome) do
+    {_how, pid, _backup} = ConnectionManager.start_circuit(identifier, [scope: scope], :call)
+    permit = %Permit{epoch: {nil, 0, :none}, asked_at: permit.asked_at, started: permit.started}
+    Circuit.call(pid, {:release, permit, Outcome.prepare(outcome)}, [])
+  catch
+    # The application has stopped.
+    :exit, _ -> []
   end
 
   @doc "Drops what `available?/1` has left in this process."

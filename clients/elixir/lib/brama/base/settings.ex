@@ -38,6 +38,7 @@ defmodule Brama.Base.Settings do
 
     settings = %{
       standalone: addresses == [],
+      names_service: addresses != [] and service() != nil,
       stream: flag(:stream, true),
       warn_unseen: flag(:warn_unseen, true),
       reasons: reasons(setting(:reasons)),

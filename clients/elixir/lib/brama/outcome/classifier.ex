@@ -5,7 +5,7 @@ defmodule Brama.Outcome.Classifier do
 
   alias Brama.{Log, Outcome}
   alias Brama.Base.{CallOptions, Settings, Text}
-  alias Brama.Outcome.{Facts, Failure, Refusal, Summary}
+  alias Brama.Outcome.{Facts, Failure, Refusal, Response, Summary, WrongRequests}
 
   @max_metadata_bytes 2_048
   @max_retry_after 30 * 86_400_000
@@ -56,6 +56,13 @@ defmodule Brama.Outcome.Classifier do
         |> failure(text, class, %{}, true)
         |> with_findings(error, found)
         |> Outcome.prepare()
+  end
+
+  @doc "The outcome of a call that was cancelled after it had hung for so many milliseconds."
+  @spec of_hang(non_neg_integer()) :: Outcome.t()
+  def of_hang(ms) do
+    text = "abandoned after #{:erlang.float_to_binary(ms / 1000, decimals: 3)} s"
+    Outcome.prepare(failure(text, text, :timeout, %{}, true))
   end
 
   @doc "Applies the rule of a failure. Its names precede its class, unless that class is ignored."
@@ -115,6 +122,7 @@ defmodule Brama.Outcome.Classifier do
 
   defp with_findings(outcome, error, found) do
     facts = if not Settings.get().standalone, do: Facts.to_report(found, outcome.class)
+    outcome = %{outcome | wrong: WrongRequests.facts?(found)}
     outcome = %{outcome | names: Failure.names(error), pool_timeout: Failure.pool_timeout?(error)}
 
     if facts && Facts.repeat?(facts, outcome.class),
@@ -142,12 +150,21 @@ defmodule Brama.Outcome.Classifier do
     ms = min(ceil(ms), @max_retry_after)
     answer? = outcome.facts[:status] || outcome.facts[:codes]
     facts = if answer?, do: Map.put_new(outcome.facts, :retry_after_ms, ms), else: outcome.facts
-    %{outcome | facts: facts, details: Map.put(outcome.details, :retry_after_ms, ms)}
+
+    %{
+      outcome
+      | facts: facts,
+        wrong: false,
+        details: Map.put(outcome.details, :retry_after_ms, ms)
+    }
   end
 
-  # `Brama.HTTP` sets this option. Rejected callers must not get another caller's response.
+  # `Brama.Outcome.Response` sets this option. Rejected callers must not get another caller's response.
   defp option({:response, kind}, outcome) when kind in [:failed, :forbidden],
     do: %{outcome | hidden: true}
+
+  defp option({:response, %{headers: _} = response}, %{kind: :successes} = outcome),
+    do: %{outcome | client_error: Response.status(response)}
 
   defp option({:metadata, %{} = metadata}, outcome) do
     texts = Text.metadata(metadata)

@@ -6,11 +6,8 @@ defmodule Brama.Outcome.Refusal do
   alias Brama.Outcome.Facts.{Chains, Databases, Shape}
   alias Brama.Outcome.WrongRequests
 
-  # These wrong requests have no code, and their texts or fields can have a value.
-  @quoting [Ecto.Changeset, Ecto.InvalidChangesetError, Ecto.CastError, Ecto.ChangeError] ++
-             [Ecto.Query.CastError, Ecto.NoResultsError, Ecto.StaleEntryError] ++
-             [DBConnection.EncodeError, Ash.Error.Query.NotFound]
-  @codes ~w(SQLITE_CONSTRAINT SQLITE_MISMATCH PGRST116)
+  @quoting WrongRequests.quoting_types()
+  @codes WrongRequests.codes()
 
   @doc """
   What takes the place of the error in a reason, or `nil` if its own text can stay. If a group also

@@ -1,7 +1,10 @@
 defmodule Brama.Outcome.WrongRequests do
   @moduledoc false
-  # A copy of tests/conformance/wrong-requests.json. It decides only reasons: the cluster decides
-  # what a failure means. Exqlite has no numbers, so those of SQLite are missing.
+  # Knows wrong requests, for reasons and for the offline breaker. Online, the cluster decides what
+  # a failure means. The lists for databases copy tests/conformance/wrong-requests.json. Exqlite has
+  # no numbers, so those of SQLite are missing.
+
+  alias Brama.Outcome.Facts
 
   # A SQLSTATE of two characters stands for its class.
   @states ~w(02000 P0002 23 40002 44000 22 40001 40P01)
@@ -14,7 +17,47 @@ defmodule Brama.Outcome.WrongRequests do
   @sql_server [515, 547, 2601, 2627, 220, 232, 241, 242, 245, 248, 2628, 8114, 8115, 8134] ++
                 [8152, 8169, 1205, 3960]
 
+  # These wrong requests have no code, and their texts or fields can have a value.
+  @quoting [Ecto.Changeset, Ecto.InvalidChangesetError, Ecto.CastError, Ecto.ChangeError] ++
+             [Ecto.Query.CastError, Ecto.NoResultsError, Ecto.StaleEntryError] ++
+             [DBConnection.EncodeError, Ash.Error.Query.NotFound]
+  @codes ~w(SQLITE_CONSTRAINT SQLITE_MISMATCH PGRST116)
+  @quoting_names Enum.map(@quoting, &inspect/1)
+  @rpc_codes ~w(ABORTED ALREADY_EXISTS FAILED_PRECONDITION INVALID_ARGUMENT NOT_FOUND OUT_OF_RANGE)
+  @databases %{
+    "MyXQL.Error" => :mysql,
+    "Mongo.Error" => :mongodb,
+    "Mongo.WriteError" => :mongodb,
+    "Tds.Error" => :sql_server
+  }
+
   @type database :: :mysql | :mongodb | :sql_server
+
+  @doc "Whether the dependency has answered, and has refused only this request."
+  @spec facts?(Facts.t()) :: boolean()
+  def facts?(%{members: members}), do: Enum.all?(members, &facts?/1)
+
+  def facts?(facts)
+      when map_size(facts) == 0 or is_map_key(facts, :timeout) or is_map_key(facts, :network) or
+             is_map_key(facts, :fatal) or is_map_key(facts, :retry_after_ms),
+      do: false
+
+  def facts?(%{status: status}), do: status in 400..499 and status not in [401, 403, 408, 429]
+
+  def facts?(facts) do
+    state?(facts[:sqlstate]) or
+      Enum.any?(facts[:codes] || [], &(&1 in @rpc_codes or &1 in @codes)) or
+      Enum.any?(
+        facts[:types] || [],
+        &(&1 in @quoting_names or facts[:number] in numbers(@databases[&1]))
+      )
+  end
+
+  @spec quoting_types() :: [module()]
+  def quoting_types, do: @quoting
+
+  @spec codes() :: [String.t()]
+  def codes, do: @codes
 
   @spec state?(String.t() | nil) :: boolean()
   def state?(<<class::binary-2, _::binary>> = state),

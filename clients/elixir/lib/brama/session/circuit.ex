@@ -87,6 +87,17 @@ defmodule Brama.Session.Circuit do
     end
   end
 
+  def handle_info({:forget, since}, before) do
+    circuit = prepare(before)
+
+    if circuit.active_at == since and forgettable?(circuit) and Gate.forget(circuit.gate) do
+      remove(circuit, :connection_removed)
+      {:stop, :normal, circuit}
+    else
+      settle(back_up(circuit, before))
+    end
+  end
+
   def handle_info(message, circuit),
     do: message |> info(prepare(circuit)) |> back_up(circuit) |> settle()
 
@@ -299,6 +310,14 @@ defmodule Brama.Session.Circuit do
     match?(%{state: :closed, failure_count: 0}, State.status(circuit)) and
       circuit.running.calls == %{} and circuit.reports.answered == circuit.reports.recorded and
       removable_after(circuit) != nil
+  end
+
+  # The cluster keeps the state. An open offline breaker has it only here.
+  defp forgettable?(%{admission: admission} = circuit) do
+    not (circuit.declared or Recorder.waiting?(circuit)) and
+      not match?(%{state: :open}, circuit.breaker) and
+      circuit.running.calls == %{} and circuit.parked == [] and admission.asking == nil and
+      :gb_trees.is_empty(admission.waiting) and admission.waiters.monitors == %{}
   end
 
   # With a cluster, a declared circuit stays: its next call registers it again.

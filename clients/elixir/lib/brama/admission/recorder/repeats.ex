@@ -15,7 +15,7 @@ defmodule Brama.Admission.Recorder.Repeats do
     with true <- ordinary?(circuit, permit, outcome),
          reason when reason != nil <- Outcome.unprepared(outcome),
          false <- Recorder.can_stop_calls?(circuit, outcome),
-         outcome = %{outcome | details: %{reason: reason}},
+         outcome = %{outcome | details: %{reason: reason}, wrong: false},
          %State{} = circuit <- add(circuit, outcome) do
       circuit = State.put_failure(circuit, outcome)
       {events, circuit} = Recorder.announce(circuit, :failure, outcome, circuit)
@@ -35,7 +35,7 @@ defmodule Brama.Admission.Recorder.Repeats do
        )
        when map_size(details) == 0 do
     circuit.status.last_failure_time == :erlang.system_time(:millisecond) and
-      State.classify(circuit, outcome).rule == nil and
+      match?(%{rule: nil, wrong: false}, State.classify(circuit, outcome)) and
       not Gate.has_successes?(gate) and not Permit.paused?(permit) and
       not (class == "timeout" and Permit.delayed?(permit))
   end

@@ -10,7 +10,7 @@ defmodule Brama.Admission.Siblings.Cancellations do
 
   @type t :: %__MODULE__{}
 
-  @typedoc "A probe is `:dropped` if it was cancelled after its `drop_limit`."
+  @typedoc "A probe is `:dropped` if it was cancelled, and counts as a timeout."
   @type ending :: :successes | :failures | :ignored | :cancelled | :dropped
 
   @blame_window 250
@@ -23,6 +23,13 @@ defmodule Brama.Admission.Siblings.Cancellations do
     %{state | rejected: Map.merge(state.rejected, Map.from_keys(probes, at), newest)}
   end
 
+  @doc "Whether the rejection of a sibling explains that this probe is cancelled now."
+  @spec blames?(t(), reference() | nil, integer()) :: boolean()
+  def blames?(state, probe, now), do: recent?(state.rejected[probe], now)
+
+  defp recent?(rejected_at, now),
+    do: is_integer(rejected_at) and now - rejected_at <= @blame_window
+
   @doc "A probe has ended while `others` run. Returns whether siblings wait from now on."
   @spec finish(t(), reference(), ending(), [reference()], integer()) :: {boolean(), t()}
   def finish(%{trial: trial?} = state, probe, ending, others, now) do
@@ -34,7 +41,7 @@ defmodule Brama.Admission.Siblings.Cancellations do
       ending in [:successes, :failures] ->
         {trial? and ending == :successes, %{state | late_rounds: 0, trial: false}}
 
-      ending == :cancelled and is_integer(rejected_at) and now - rejected_at <= @blame_window ->
+      ending == :cancelled and recent?(rejected_at, now) ->
         {true, state}
 
       ending == :ignored or rejected_at == :never or counted? ->
