@@ -78,7 +78,14 @@ final class AbandonedTest {
         Outcome.IGNORED, after(builder(), QUICK).acquire().took(Duration.ofMillis(250)).cancel());
     Circuit polls = after(builder(), LONG, QUICK);
     assertEquals(Outcome.IGNORED, polls.acquire().took(LONG.multipliedBy(2)).cancel());
-    assertEquals(Outcome.FAILURE, polls.acquire().took(LONG.multipliedBy(3)).cancel());
+    assertEquals(Outcome.IGNORED, polls.acquire().took(LONG.multipliedBy(3)).cancel());
+  }
+
+  @Test
+  void aRepeatedLimitCountsAlthoughASuccessWasNearlyAsLong() {
+    Circuit circuit = after(builder(), Duration.ofMillis(700));
+    assertEquals(Outcome.IGNORED, circuit.acquire().took(Duration.ofSeconds(1)).cancel());
+    assertEquals(Outcome.FAILURE, circuit.acquire().took(Duration.ofSeconds(1)).cancel());
   }
 
   @Test
@@ -100,13 +107,15 @@ final class AbandonedTest {
   }
 
   @Test
-  void aCancelledGroupCountsOnceInEach50Milliseconds() {
+  void overlappingCallsCountOnce() throws Exception {
     Circuit circuit = after(client.circuitBuilder("group"), QUICK);
-    List<Call> group = Stream.generate(() -> circuit.acquire().took(LONG)).limit(30).toList();
-    long began = System.nanoTime();
-    long counted = group.stream().map(Call::cancel).filter(Outcome.FAILURE::equals).count();
-    long most = 1 + (System.nanoTime() - began) / 50_000_000;
-    assertTrue(counted >= 1 && counted <= most, counted + " of at most " + most);
+    List<Call> group = Stream.generate(() -> circuit.acquire().took(LONG)).limit(5).toList();
+    Outcome expected = Outcome.FAILURE;
+    for (Call call : group) {
+      assertEquals(expected, call.cancel());
+      expected = Outcome.IGNORED;
+      Thread.sleep(100);
+    }
   }
 
   @Test

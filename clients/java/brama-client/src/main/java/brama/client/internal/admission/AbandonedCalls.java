@@ -6,7 +6,6 @@ import static brama.client.internal.base.Clock.SECOND;
 
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Stalls;
-import java.util.concurrent.atomic.AtomicLong;
 
 /**
  * Tells whether a cancelled call has hung, by the successes of this process. It needs no lock of
@@ -14,6 +13,7 @@ import java.util.concurrent.atomic.AtomicLong;
  */
 final class AbandonedCalls {
   private static final long SHORTEST_HANG = 250 * MILLI;
+  private static final long JITTER = 100 * MILLI;
   private static final long PERIOD = 600 * SECOND;
 
   /** Calls that are cancelled within this time count once. */
@@ -23,7 +23,12 @@ final class AbandonedCalls {
   private static final long NEAR = MILLI / 20;
 
   private final Stalls stalls;
-  private final AtomicLong countedAt = new AtomicLong(-NEVER);
+
+  // The longest late call since the last success, and when it was cancelled.
+  private long patience;
+  private long patienceAt = -NEVER;
+
+  private long countedAt = -NEVER;
 
   private volatile long succeededAt = -NEVER;
   private volatile long clientErrorAt = -NEVER;
@@ -67,16 +72,37 @@ final class AbandonedCalls {
     return Math.max(succeededAt, clientErrorAt) > time;
   }
 
-  /** {@code timeout} is that of the circuit, or {@code NEVER}. */
-  boolean hasHung(CallState call, long timeout, long now) {
+  /**
+   * Returns whether a cancelled call has run unusually long, while none has succeeded. {@code
+   * timeout} is that of the circuit, or {@code NEVER}.
+   */
+  boolean isLate(CallState call, long timeout, long now) {
     long last = succeededAt;
-    long normal = last == -NEVER ? timeout / 2 : Math.max(longest, longestBefore);
-    return last <= call.began && call.duration(now) > Math.max(SHORTEST_HANG, 2 * normal);
+    long least = last == -NEVER ? timeout : normal(timeout) / 10 * 9;
+    return last <= call.began && call.duration(now) > Math.max(SHORTEST_HANG, least);
   }
 
-  /** Returns false if another abandoned call has just counted. */
-  boolean takeTurn(long now) {
-    long last = countedAt.get();
-    return now - last > TOGETHER && countedAt.compareAndSet(last, now);
+  /** Notes a {@linkplain #isLate late} call, and returns whether it is a timeout. */
+  synchronized boolean counts(CallState call, long timeout, long now) {
+    long ran = call.duration(now);
+    boolean isFirst = succeededAt >= patienceAt;
+    boolean hung;
+    if (isFirst || ran > patience + patience / 10 + JITTER) {
+      // A timeout repeats. If callers wait longer and longer, the calls may only be long.
+      hung = isFirst && ran > 2 * normal(timeout);
+      patience = ran;
+      patienceAt = now;
+    } else {
+      hung = call.began >= patienceAt && ran > patience / 2;
+    }
+    if (!hung || now - countedAt <= TOGETHER) {
+      return false;
+    }
+    countedAt = now;
+    return true;
+  }
+
+  private long normal(long timeout) {
+    return succeededAt == -NEVER ? timeout / 2 : Math.max(longest, longestBefore);
   }
 }
