@@ -118,6 +118,9 @@ class Run:
             )
         elif op == "begin" and not answer.get("admitted"):
             self._made["rejected"] += 1
+        elif op == "end" and fields["outcome"] == "response":
+            status = int(str(fields["status"]))
+            self._made["failures" if status == 429 or status >= 500 else "successes"] += 1
         elif op == "end":
             self._made[_TOTALS[str(fields["outcome"])]] += 1
         return answer
@@ -187,6 +190,10 @@ class Run:
         answers = [self.do_try("failure", 0, reason="boom", **{"class": name}) for name in classes]
         return {"admitted": sum(answer["admitted"] for answer in answers)}
 
+    def do_respond(self, statuses: list[int]) -> None:
+        for status in statuses:
+            assert self.do_try("response", status=status)["admitted"], f"the call for {status} is rejected"
+
     def do_reasons(self) -> None:
         for number, vector in enumerate(json.loads(_REASONS.read_bytes()), 1):
             self.do_try("failure", reason=vector["text"])
@@ -229,14 +236,11 @@ class Run:
         lines = [line for line in self.drivers[self._client].log().splitlines() if re.search(about, line)]
         return {"text": "\n".join(lines), "lines": len(lines)}
 
-    def do_deploy(self, policy: Json, service: str = "shop", follow_deployment: bool = True) -> None:
+    def do_deploy(self, policy: Json, service: str = "shop", follow_deployment: bool | None = True) -> None:
         if self._client not in self.drivers:
             self.do_start(variables={"BRAMA_SERVICE": service})
-        until(
-            partial(self._ask, "register", policy=policy, follow_deployment=follow_deployment),
-            {"error": None},
-            0,
-        )
+        choice = {} if follow_deployment is None else {"follow_deployment": follow_deployment}
+        until(partial(self._ask, "register", policy=policy, **choice), {"error": None}, 0)
         self.do_calls("s")
         until(partial(self._ask, "flush"), {"error": None}, 0)
 

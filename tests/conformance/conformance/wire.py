@@ -4,9 +4,28 @@ from collections import Counter
 
 from .expect import Json
 
+_MAX_STATUSES = 16
+
 
 def _has_empty_sample(item: Json) -> bool:
     return bool(item["summary"].get("failures")) and "sample" in item and not item["sample"].get("calls")
+
+
+def _client_errors(items: list[Json]) -> list[list[object]]:
+    total: Counter[str] = Counter()
+    for item in items:
+        statuses = item.get("client_errors", {})
+        assert len(statuses) <= _MAX_STATUSES, f"too many statuses in {item}"
+        successes = (item.get("results") or item["summary"]).get("successes", 0)
+        assert sum(statuses.values()) <= successes, f"more client_errors than successes in {item}"
+        total.update(statuses)
+    return [list(entry) for entry in sorted(total.items())]
+
+
+def _follows(requests: list[Json]) -> list[str]:
+    """The fields with which the client has asked to follow its deployments."""
+    declared = [each.get("register") or {} for request in requests for each in request.get("circuits", ())]
+    return [field for field in ("follow", "follow_by_default") if any(each.get(field) for each in declared)]
 
 
 def inspect(requests: list[Json]) -> Json:
@@ -36,6 +55,9 @@ def inspect(requests: list[Json]) -> Json:
         "most_running": max((item.get("load", {}).get("running", 0) for item in items), default=0),
         "acquires": sum(bool(request.get("acquire")) for request in requests),
         "empty_samples": sum(map(_has_empty_sample, items)),
+        "client_errors": _client_errors(items),
+        "most_statuses": max((len(item.get("client_errors", ())) for item in items), default=0),
+        "follows": _follows(requests),
         "picked": picked,
         "unpicked": sum(item["summary"].get("successes", 0) for item in sampled) - successes,
         # In standard deviations, if as many calls have succeeded as failed and `failure_factor`
