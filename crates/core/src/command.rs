@@ -19,7 +19,7 @@ use crate::access::{Credential, Rights};
 use crate::controller::decision::Decision;
 use crate::feature_level::FeatureLevel;
 use crate::limits::{Limits, NewLimits};
-use crate::policy::deployment::Process;
+use crate::policy::deployment::{Claim, Process};
 use crate::policy::entries::Apply;
 use crate::policy::profile::Profile;
 use crate::policy::{AddedOption, Expiry, GlobalOptions, Policy, PolicyOption};
@@ -169,6 +169,7 @@ impl Command {
             Self::Bulk(bulk) if bulk.selector.has_condition_or_idle_time() => bulk.selector.needs(),
             Self::Configure(configure) if configure.manual_only => FeatureLevel::NINTH,
             Self::Bulk(bulk) if bulk.manual_only => FeatureLevel::NINTH,
+            Self::Declare(declare) if declare.process.claim != Claim::Explicit => FeatureLevel::FOURTEENTH,
             Self::SetLimits(_) | Self::Declare(_) | Self::Apply(_) => FeatureLevel::EIGHTH,
             Self::Configure(configure) if configure.release => FeatureLevel::EIGHTH,
             Self::CreateToken(create) if create.rights.first_limit().is_some() => FeatureLevel::EIGHTH,
@@ -346,7 +347,8 @@ pub struct Register {
 /// Who registers a circuit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Registrant {
-    /// `Fleet.Sync`, or a caller without the role `operate`.
+    /// `Fleet.Sync`, or a caller without the role `operate`. From feature level 14 on, also a client
+    /// that follows its deployment.
     #[default]
     Program,
     /// A caller of `Circuits.Register` with that role.

@@ -155,6 +155,10 @@ impl FeatureLevel {
     ///   Rules that were stored earlier keep replacing those of lower layers.
     /// - A cluster that begins at this level has a [lineage](crate::Machine::lineage).
     /// - A bulk command removes a closed circuit with an incident only by force.
+    /// - A process can declare its policy [by default](crate::policy::deployment::Claim). What an
+    ///   operator has registered then stays, as set by hand.
+    /// - A circuit counts the successes that were responses with a 4xx, and they are no regular
+    ///   successes.
     pub const FOURTEENTH: Self = Self(14);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::FOURTEENTH;
@@ -319,6 +323,11 @@ features! {
     has_lineage: FOURTEENTH,
     /// A bulk command removes a closed circuit with an incident only by force.
     spares_incidents: FOURTEENTH,
+    /// A policy can follow its deployments by default, and no deployment erases what an operator
+    /// has registered.
+    follows_by_default: FOURTEENTH,
+    /// Reports say which successes were responses with a 4xx.
+    counts_client_errors: FOURTEENTH,
 }
 
 impl Default for FeatureLevel {

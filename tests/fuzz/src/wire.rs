@@ -172,6 +172,7 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
             } = &**register;
             let (actor, origin) = caller_texts(caller);
             let message = v1::RegisterRequest {
+                default_deployment: None,
                 name: Some(name.into()),
                 policy: Some(policy.into()),
                 metadata: convert::metadata_message(metadata),

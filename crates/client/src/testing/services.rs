@@ -9,6 +9,7 @@ use brama_core::command::reply::{Admission, BatchReply, Reply};
 use brama_core::command::{ClusterId, Command, PermitId};
 use brama_core::event::{Event, EventSelector, cursor};
 use brama_core::policy::Policy;
+use brama_core::policy::deployment::{Claim, Process};
 use brama_core::selector::Selector;
 use brama_core::{CircuitName, Refusal};
 use brama_proto::reason::ErrorReason;
@@ -180,11 +181,20 @@ fn event_message(cluster: ClusterId, event: &Event) -> v1::SubscribeResponse {
 impl Circuits for Services {
     async fn register(&self, request: Request<v1::RegisterRequest>) -> RpcResult<v1::RegisterResponse> {
         let request = request.into_inner();
-        // The clients share one process, and the clock stands still. So each counts as a new one.
-        let process = request.deployment.clone().map(|mut deployment| {
-            deployment.process_age_ms = 0;
-            deployment.instance.clear();
-            convert::process(&deployment, self.state.now())
+        // The clients share one process, and the clock stands still. So each counts as a new one,
+        // and as the only caller.
+        let (level, now) = (
+            self.state.read(|machine| machine.feature_level()),
+            self.state.now(),
+        );
+        let process = convert::declaring_process(&request, level, now).map(|process| Process {
+            instance: Default::default(),
+            started_at: now,
+            claim: match process.claim {
+                Claim::ByDefault => Claim::Alone,
+                claim => claim,
+            },
+            ..process
         });
         let command = convert::register(request);
         let declared = match &command {

@@ -1,6 +1,6 @@
 //! Applies the commands by which the policy of a circuit follows the deployments of a service.
 //!
-//! With the client's option `follow_deployment`, each starting process *declares* the policy in its
+//! In a service that follows its deployments, each starting process *declares* the policy in its
 //! code: it sends that policy to the cluster. Old and new processes declare in any order, so the
 //! process that started last decides. For example, a process that started at 10:05 declares
 //! `max_attempts` 10. A process that started at 09:00 then declares 5, and the circuit keeps 10. If
@@ -30,9 +30,9 @@ use super::Machine;
 use crate::circuit::controls::Registration;
 use crate::command::reply::Answer;
 use crate::command::{Caller, Declare, Registrant};
-use crate::policy::deployment::{Declarer, Process, ReleaseChoice, Rollout, Standing};
-use crate::policy::layers::{Field, LayerChange, LayerKind, Layers, Target};
-use crate::policy::{OptionSet, Policy, PolicyChange};
+use crate::policy::deployment::{Claim, Declarer, Process, ReleaseChoice, Rollout, Standing};
+use crate::policy::layers::{Field, LayerChange, LayerKind, Layers, Settings, Target};
+use crate::policy::{ClassRules, OptionSet, Policy, PolicyChange};
 use crate::types::ids::{CircuitId, CircuitName, Name};
 use crate::types::time::ClusterTime;
 
@@ -51,8 +51,8 @@ impl Machine {
             let id = self.create_circuit(register, Some(declarer))?;
             return self.registered(id, true);
         };
-        self.complete_registration(id, register)?;
         let standing = self.standing(&register.name, process);
+        self.complete_registration(id, register)?;
         let last = self.declarer(&register.name).cloned();
         let must_settle = self.must_settle(&register.name, &register.policy, process);
         if standing == Standing::Newest && !must_settle {
@@ -60,6 +60,17 @@ impl Machine {
             let mut layers = self.circuit_layers(id);
             let is_new = layers.code.policy != register.policy || service.as_ref() != Some(&process.service);
             let mut declarer = Declarer::new(process, last.as_ref().filter(|_| !is_new), now);
+            // A service that has asked for the circuit keeps it when its code drops the option.
+            if let Some(own) = last
+                .as_ref()
+                .filter(|last| last.process.service == process.service)
+                && own.process.claim == Claim::Explicit
+            {
+                declarer.process.claim = Claim::Explicit;
+            }
+            if register.registrant != Registrant::Operator && self.has_operator_code(id) {
+                layers.hand = with_operator_values(&layers, &register.policy);
+            }
             if lists {
                 let own = last.filter(|last| last.process.service == process.service);
                 declarer.releases = own.map_or_else(Vec::new, |own| own.releases_or(&layers.code.policy));
@@ -108,6 +119,7 @@ impl Machine {
         let Some(mut declarer) = judged.cloned() else {
             return;
         };
+        let has_operator_code = self.has_operator_code(id);
         let policy = declarer.follow(choice.release, self.state.feature_level);
         declarer.forget(&choice.ended);
         let service = declarer.process.service.clone();
@@ -123,12 +135,30 @@ impl Machine {
             change: PolicyChange::of(&layers.code.policy, &policy),
             removed: false,
         };
+        if has_operator_code {
+            layers.hand = with_operator_values(&layers, &policy);
+        }
         layers.code = Policy::clone(&policy).into();
         let caller = Caller {
             actor: Some("the processes that still run".into()),
             ..Caller::default()
         };
         self.set_layers(id, &layers, change, &caller);
+    }
+
+    /// Whether the layer of the code has what an operator has registered, and no deployment may
+    /// erase. What an operator has declared for a service is that service's.
+    fn has_operator_code(&self, id: CircuitId) -> bool {
+        let Some(circuit) = self.circuits.get(id) else {
+            return false;
+        };
+        let is_declared = |declarer: &Declarer| {
+            let current = declarer.releases.last();
+            current.is_none_or(|release| *release.policy == self.layers_of_circuit(circuit).code.policy)
+        };
+        self.state.feature_level.follows_by_default()
+            && circuit.registration().has_operator_options
+            && !circuit.declarer().is_some_and(is_declared)
     }
 
     /// The circuits for which processes have declared several policies. This method reads all
@@ -163,6 +193,15 @@ impl Machine {
             change: PolicyChange::default(),
             removed: true,
         };
+        // The service's values must not pass for an operator's afterwards.
+        if self.state.feature_level.follows_by_default() && !self.has_operator_code(id) {
+            self.change(id, |circuit, _| {
+                circuit.set_registration(Registration {
+                    has_operator_options: false,
+                    ..circuit.registration()
+                });
+            });
+        }
         self.change(id, |circuit, _| circuit.set_declarer(None));
         self.set_layers(id, &self.circuit_layers(id), change, caller);
         true
@@ -180,8 +219,14 @@ impl Machine {
     /// Whether a process is the newest of the circuit's service, so that its declaration would
     /// replace the registered policy.
     pub fn standing(&self, name: &CircuitName, process: &Process) -> Standing {
-        let declarer = self.declarer(name);
-        declarer.map_or(Standing::Newest, |declarer| declarer.standing_of(process))
+        match self.declarer(name) {
+            Some(declarer) => declarer.standing_of(process),
+            // Nobody has registered a circuit that a manual command has brought back.
+            None if process.claim == Claim::ByDefault && !self.awaits_registration(name) => {
+                (self.circuit(name)).map_or(Standing::Newest, |_| Standing::Shared)
+            }
+            None => Standing::Newest,
+        }
     }
 
     /// Whether a process declares a policy that [has
@@ -203,7 +248,7 @@ impl Machine {
         now: ClusterTime,
     ) -> bool {
         let Some(declarer) = self.declarer(name) else {
-            return true;
+            return self.standing(name, process) == Standing::Newest;
         };
         let policy = &*self.stored_code(name, policy);
         let lacks = || self.state.feature_level.remembers_releases() && declarer.lacks(process, policy, now);
@@ -215,6 +260,7 @@ impl Machine {
         }
         declarer.takes_confirmation(now)
             || declarer.process.service != process.service
+            || (process.claim == Claim::Explicit && declarer.process.claim != Claim::Explicit)
             || self.layers_of(&Target::Circuit(name.clone())).code.policy != *policy
             || lacks()
     }
@@ -249,4 +295,31 @@ impl Machine {
         let effective = OptionSet::differing(&wanted.all_values(), &current.all_values());
         Field::of(differing.intersection(effective)).collect()
     }
+}
+
+/// The values by hand, with those that an operator has registered in the layer of the code, before
+/// `declared` replaces it. So each value that applies keeps applying.
+///
+/// A value that `declared` has too passes to the code. A program of the plain API registers as an
+/// operator, and its next release must be able to change its own values.
+pub(super) fn with_operator_values(layers: &Layers, declared: &Policy) -> Settings {
+    let Layers { hand, file, code } = layers;
+    let differing = OptionSet::differing(&code.policy, declared);
+    let mut staying = code.only(differing).without(layers.above_code());
+    staying.policy.classes = code.policy.classes.as_ref().and_then(|registered| {
+        let mut own = match &declared.classes {
+            Some(declared) if !registered.replaces() => registered.beyond(declared, None)?,
+            Some(declared) if **declared == **registered => return None,
+            _ => registered.clone(),
+        };
+        // A rule of the file must stay before the registered one.
+        match &file.policy.classes {
+            Some(file) if file.replaces() => return None,
+            Some(file) if own.replaces() => own = file.over(&own),
+            Some(file) => own = file.over(&own).beyond(file, None)?,
+            None => {}
+        }
+        ClassRules::of_layers(hand.policy.classes.iter().chain([&own]))
+    });
+    hand.overlaid(&staying)
 }

@@ -4,11 +4,12 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::Machine;
+use super::deployments::with_operator_values;
 use super::kept_settings::FirstSettings;
 use crate::circuit::policy_source::PolicySource;
 use crate::circuit::{Circuit, State};
 use crate::command::reply::{Answer, Kept, Refusal, Reply};
-use crate::command::{IfExists, Register};
+use crate::command::{IfExists, Register, Registrant};
 use crate::event::{Cause, Event, EventDetails, EventKind};
 use crate::policy::deployment::Declarer;
 use crate::policy::layers::{LayerChange, LayerKind, Layers, Target};
@@ -70,7 +71,19 @@ impl Machine {
         let displaced = self.find_room()?;
         self.finish_bulks_for(&register.name);
         let kept = self.state.kept.get(&register.name).cloned();
-        let first = FirstSettings::new(kept.unwrap_or_default(), register, declarer.is_some());
+        let mut kept = kept.unwrap_or_default();
+        if declarer.is_some()
+            && register.registrant != Registrant::Operator
+            && self.state.feature_level.follows_by_default()
+        {
+            let layers = Layers {
+                hand: Policy::clone(&kept.hand).into(),
+                file: self.file_of(&Target::Circuit(register.name.clone())),
+                code: Policy::clone(&kept.registered).into(),
+            };
+            kept.hand = with_operator_values(&layers, &register.policy).policy.into();
+        }
+        let first = FirstSettings::new(kept, register, declarer.is_some());
         let profile = self.state.profiles.find(&register.name, &first.metadata);
         self.check_overrides(profile, &Policy::default(), &register.policy)?;
         self.state.kept.remove(&register.name);

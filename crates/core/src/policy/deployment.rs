@@ -1,8 +1,8 @@
 //! Lets a new version of a service bring the policy in its code to a circuit.
 //!
-//! Usually only the process that creates a circuit sets its policy. With the client's option
-//! `follow_deployment`, each process *declares* the policy in its code when it starts: it sends
-//! that policy to the cluster. One of the declared policies *applies* to the circuit.
+//! Each process of a service that follows its deployments *declares* the policy in its code when it
+//! starts: it sends that policy to the cluster. One of the declared policies *applies* to the
+//! circuit. [`Claim`] says which service that is.
 //!
 //! Old and new processes run side by side, and the last one to declare need not be the newest.
 //! Suppose that version 1 of a service has `max_attempts` 5, and version 2 has 10. Three rules
@@ -110,6 +110,23 @@ pub struct Process {
     pub instance: Name,
     /// When it started.
     pub started_at: ClusterTime,
+    /// Whether it can take a circuit that does not follow its service yet.
+    #[serde(with = "crate::feature_level::since_14")]
+    pub claim: Claim,
+}
+
+/// Why a process declares its policy. Any process gets a circuit that it creates.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Claim {
+    /// Its program asks for it. It takes a circuit unless another service has asked too.
+    #[default]
+    Explicit,
+    /// Its program has not said. The policy of an existing circuit can be that of another service,
+    /// so the process takes none.
+    ByDefault,
+    /// As [`Claim::ByDefault`], but the node has found no other service that calls the circuit. So
+    /// the process takes it if it follows no service with a name.
+    Alone,
 }
 
 /// A circuit for which processes have declared several policies. The leader checks which of them
@@ -155,6 +172,9 @@ pub enum Standing {
     /// The policy follows the deployments of another service, which has this name. So the policy
     /// stays.
     OtherService(Name),
+    /// The policy follows no service with a name, but others may call the circuit. So the policy
+    /// stays, unless the process is [alone](Claim::Alone).
+    Shared,
 }
 
 /// What a circuit stores to follow deployments: the newest process that has declared a policy, and
@@ -320,8 +340,13 @@ impl Declarer {
 
     pub(crate) fn standing_of(&self, other: &Process) -> Standing {
         let own = &self.process;
-        if own.service != other.service && !own.service.is_empty() {
+        let is_other = own.service != other.service;
+        if is_other && own.claim != Claim::Explicit && other.claim == Claim::Explicit {
+            Standing::Newest
+        } else if is_other && !own.service.is_empty() {
             Standing::OtherService(own.service.clone())
+        } else if is_other && other.claim == Claim::ByDefault {
+            Standing::Shared
         } else if own.instance == other.instance && !own.instance.is_empty() {
             Standing::Repeated
         } else if other.started_at < own.started_at {

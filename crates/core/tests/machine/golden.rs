@@ -74,6 +74,8 @@ scripts! {
     configured_circuits_stay
     decisions
     deployments
+    deployments_by_default
+    deployments_keep_registered_values
     derived_expiry
     early_reports
     entries

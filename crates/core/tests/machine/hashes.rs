@@ -413,8 +413,8 @@ fn the_hashes_of_a_feature_level_never_change() {
         (
             FeatureLevel::FOURTEENTH,
             15,
-            9_311_898_679_632_699_321,
-            12_580_064_805_937_012_277,
+            5_210_487_204_733_338_482,
+            2_073_476_919_160_286_300,
         ),
     ];
     assert_eq!(pinned.len() as u32, FeatureLevel::NEWEST.number());

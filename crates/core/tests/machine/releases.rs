@@ -12,6 +12,7 @@ use crate::support::{Driver, TERM, name, register};
 fn start(driver: &mut Driver, instance: &str, age_s: u64, max_attempts: u32) {
     let policy = Policy::new().max_attempts(max_attempts);
     let process = Process {
+        claim: Default::default(),
         service: "shop".into(),
         instance: instance.into(),
         started_at: brama_core::ClusterTime::from_micros(driver.now().as_micros() - age_s * 1_000_000),

@@ -16,7 +16,7 @@ use brama_core::limits::MAX_CALLER_BYTES;
 use brama_core::policy::deployment::{SETTLED_MS, instance_hash};
 use brama_core::selector::Selector;
 use brama_core::types::text::cut;
-use brama_core::{CircuitName, ClusterTime};
+use brama_core::{CircuitName, ClusterTime, Machine};
 use brama_proto::{convert, v1};
 
 use super::merge::add_calls;
@@ -40,9 +40,19 @@ const RUNNING_MS: u64 = 30_000;
 const KEEP_MS: u64 = 15 * 60_000;
 
 /// Cheap to clone.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct Clients {
     shards: Arc<[Mutex<Shard>; SHARDS]>,
+    started: Instant,
+}
+
+impl Default for Clients {
+    fn default() -> Self {
+        Self {
+            shards: Arc::default(),
+            started: Instant::now(),
+        }
+    }
 }
 
 #[derive(Default)]
@@ -118,6 +128,7 @@ pub(crate) struct ClientQuery {
     pub(crate) by_circuit: bool,
     pub(crate) by_instance: bool,
     pub(crate) removed: Option<Selector>,
+    pub(crate) shared: Option<(String, HashSet<CircuitName>)>,
 }
 
 /// The client has a stream until this is dropped.
@@ -255,6 +266,50 @@ impl Clients {
         }
         found.retain(|name| query.includes(name) && is_wanted(name));
         found
+    }
+
+    /// Those of the circuits that a client of another service watches or has called lately. Just
+    /// after its start, the node has not heard from all its clients, so it names each older circuit.
+    /// Blocks for some milliseconds. The response has no header.
+    pub(crate) fn shared(
+        &self,
+        service: &str,
+        names: &HashSet<CircuitName>,
+        query: &ClientQuery,
+        machine: &Machine,
+        now: ClusterTime,
+    ) -> v1::NodeClientsResponse {
+        let uptime = self.started.elapsed().as_millis() as u64;
+        let is_unknown = |name: &&CircuitName| {
+            let registered_at = machine.status(name).map(|status| status.registered_at);
+            registered_at.is_some_and(|at| at.ms_until(now) > uptime)
+        };
+        let mut found = HashSet::new();
+        if uptime < RUNNING_MS {
+            found.extend(names.iter().filter(is_unknown));
+        }
+        let mut incomplete = false;
+        for shard in self.shards.iter() {
+            let shard = shard.lock();
+            incomplete |= shard.full_at.is_some();
+            for client in shard
+                .clients
+                .values()
+                .filter(|client| *client.service != *service)
+            {
+                found.extend(client.circuits().filter_map(|(name, _)| names.get(name)));
+            }
+        }
+        let uses = found.into_iter().filter(|name| query.includes(name));
+        let uses = uses.map(|name| v1::CircuitUse {
+            name: Some(name.into()),
+            ..Default::default()
+        });
+        v1::NodeClientsResponse {
+            uses: uses.collect(),
+            incomplete,
+            ..Default::default()
+        }
     }
 
     /// What this node knows. Blocks for some milliseconds. The response has no header.

@@ -220,3 +220,117 @@ async fn a_frequent_job_loses_its_policy_and_does_not_get_it_back() {
     assert_eq!(max_attempts(&cluster).await, 50);
     cluster.stop().await;
 }
+
+/// A process that has not said whether to follow starts, and calls. Returns the kinds of its notes.
+async fn start_by_default(cluster: &TestCluster, node: usize, service: &str, policy: Value) -> Vec<Value> {
+    let client = json!({"instance": rand::random::<u64>().to_string(), "service": service});
+    let mut register = json!({"follow_by_default": true});
+    if !policy.is_null() {
+        register["policy"] = policy;
+    }
+    let first =
+        json!({"client": client, "circuits": [{"name": {"identifier": "pay"}, "register": register}]});
+    let answer = send_json(cluster.address(node), "POST", "/v1/client/sync", &first).await;
+    assert_eq!(answer.status, 200, "{}", answer.body);
+    let call = json!({
+        "client": client,
+        "session": {"id": format!("{:032x}", rand::random::<u128>()), "sequence": 1},
+        "items": [{"name": {"identifier": "pay"}, "summary": {"successes": 1, "leading_successes": 1}}],
+    });
+    let called = send_json(cluster.address(node), "POST", "/v1/client/sync", &call).await;
+    assert!(
+        called.json()["results"][0]["applied"].is_object(),
+        "{}",
+        called.body
+    );
+    let notes = answer.json()["policy_notes"].as_array().unwrap().clone();
+    notes.iter().map(|note| note["kind"].clone()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_policy_of_the_only_service_applies_without_an_option() {
+    let cluster = TestCluster::three(&[]).await;
+    let none = Vec::<Value>::new();
+    assert_eq!(start_by_default(&cluster, 0, "shop", Value::Null).await, none);
+    assert_eq!(
+        start_by_default(&cluster, 1, "shop", json!({"adaptive": true})).await,
+        none
+    );
+    assert!(cluster.status(0, &name("pay")).await.policy.unwrap().adaptive);
+
+    let attempts = |max: u32| json!({"max_attempts": max});
+    assert_eq!(
+        start_by_default(&cluster, 2, "mail", attempts(9)).await,
+        ["other_service"]
+    );
+    assert_eq!(start_by_default(&cluster, 0, "shop", attempts(7)).await, none);
+    // Code without a policy, a program without a service, and one that says no.
+    assert_eq!(start_by_default(&cluster, 0, "shop", Value::Null).await, none);
+    assert_eq!(start_by_default(&cluster, 0, "", attempts(8)).await, ["kept"]);
+    assert_eq!(start(&cluster, 0, "shop", None, 8).await[0]["kind"], "kept");
+    assert_eq!(max_attempts(&cluster).await, 7);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_service_takes_a_circuit_that_another_one_calls_unless_it_asks() {
+    let cluster = TestCluster::three(&[]).await;
+    start(&cluster, 2, "mail", None, 3).await;
+    start_by_default(&cluster, 2, "mail", Value::Null).await;
+    for node in [0, 2] {
+        let notes = start_by_default(&cluster, node, "shop", json!({"max_attempts": 7})).await;
+        assert_eq!(notes, ["other_service"]);
+    }
+    let plain = json!({
+        "name": {"identifier": "pay"}, "policy": {"max_attempts": 7}, "if_exists": "keep",
+        "default_deployment": {"service": "shop", "instance": "1"},
+    });
+    let answer = send_json(cluster.address(0), "POST", "/v1/circuits", &plain).await;
+    assert_eq!(
+        answer.json()["circuit"]["policy"]["max_attempts"],
+        3,
+        "{}",
+        answer.body
+    );
+    assert_eq!(start(&cluster, 0, "shop", Some(0), 7).await, json!([]));
+    assert_eq!(max_attempts(&cluster).await, 7);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deployment_keeps_what_an_operator_has_registered_but_not_its_own_earlier_values() {
+    let cluster = TestCluster::start().await;
+    let register = async |request: Value| {
+        let answer = send_json(cluster.address(0), "POST", "/v1/circuits", &request).await;
+        answer.json()["circuit"]["policy"].clone()
+    };
+    register(json!({"name": {"identifier": "pay"}, "policy": {"max_attempts": 3}})).await;
+    let declared = json!({"max_attempts": 7, "adaptive": true});
+    assert_eq!(start_by_default(&cluster, 0, "shop", declared).await, ["hidden"]);
+    let policy = cluster.status(0, &name("pay")).await.policy.unwrap();
+    assert_eq!((policy.max_attempts, policy.adaptive), (3, true));
+
+    // A client of the plain API has the role of an operator here.
+    for max in [3, 7] {
+        let request = json!({
+            "name": {"identifier": "stock"}, "policy": {"max_attempts": max}, "if_exists": "keep",
+            "default_deployment": {"service": "shop", "instance": max.to_string()},
+        });
+        assert_eq!(register(request).await["max_attempts"], max);
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_has_just_restarted_does_not_take_its_silence_for_no_other_callers() {
+    let mut cluster = TestCluster::start().await;
+    start(&cluster, 0, "mail", None, 3).await;
+    start_by_default(&cluster, 0, "mail", Value::Null).await;
+    cluster.stop_node(0).await;
+    cluster.start_node(0).await;
+    cluster.status(0, &name("pay")).await;
+    let notes = start_by_default(&cluster, 0, "shop", json!({"max_attempts": 7})).await;
+    assert_eq!(notes, ["other_service"]);
+    assert_eq!(max_attempts(&cluster).await, 3);
+    cluster.stop().await;
+}

@@ -122,6 +122,7 @@ async fn fill_circuit(replica: &Replica) {
             ..register(0, 10 + (n % MAX_RELEASES) as u32)
         };
         let process = Process {
+            claim: Default::default(),
             service: text(0, MAX_CALLER_BYTES).into(),
             instance: text(n, MAX_CALLER_BYTES).into(),
             started_at: ClusterTime::from_micros(n as u64),

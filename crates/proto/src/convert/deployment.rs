@@ -2,10 +2,9 @@
 //! does not have the policy in its code.
 //!
 //! A program *declares* a policy when it registers a circuit: it sends the policy in its code.
-//! Usually an existing circuit keeps the policy that it has. With the client's option
-//! `follow_deployment`, the newest process of one service [replaces
-//! it](brama_core::policy::deployment). The policy that the cluster has stored from a program is
-//! the *registered* one.
+//! If the program follows its deployments, the newest process of one service [replaces the
+//! policy](brama_core::policy::deployment) of an existing circuit. The policy that the cluster has
+//! stored from a program is the *registered* one.
 //!
 //! The registered policy is only one [*layer*](brama_core::policy::layers) of a circuit's policy.
 //! The values of two other layers overrule it: those of a file, and those that an operator has set
@@ -23,7 +22,7 @@
 
 use brama_core::command::{Command, Declare};
 use brama_core::limits::MAX_CALLER_BYTES;
-use brama_core::policy::deployment::{Process, Standing};
+use brama_core::policy::deployment::{Claim, Process, Standing};
 use brama_core::policy::layers::{Field, LayerKind, Settings, Target};
 use brama_core::policy::spec::{OPTIONS, OptionSpec};
 use brama_core::policy::{EffectivePolicy, Policy};
@@ -41,12 +40,33 @@ pub fn process(deployment: &v1::Deployment, now: ClusterTime) -> Process {
         service: Name::new(cut(&deployment.service, MAX_CALLER_BYTES)),
         instance: Name::new(cut(&deployment.instance, MAX_CALLER_BYTES)),
         started_at: ClusterTime::from_micros(now.as_micros().saturating_sub(age)),
+        claim: Claim::Explicit,
     }
 }
 
+/// The process whose deployments the policy of a request follows in a cluster at `level`. `None`:
+/// the request only registers a missing circuit.
+pub fn declaring_process(
+    request: &v1::RegisterRequest,
+    level: FeatureLevel,
+    now: ClusterTime,
+) -> Option<Process> {
+    request.policy.as_ref()?;
+    if let Some(deployment) = &request.deployment {
+        return Some(process(deployment, now));
+    }
+    let deployment = request.default_deployment.as_ref()?;
+    let follows = level.follows_by_default()
+        && !deployment.service.is_empty()
+        && request.if_exists() == v1::IfExists::Keep;
+    follows.then(|| Process {
+        claim: Claim::ByDefault,
+        ..process(deployment, now)
+    })
+}
+
 /// Turns a `Register` command into a `Declare` command, whose policy can replace the registered
-/// one. `process` is set if the client has the option `follow_deployment`. If it is `None`, the
-/// command stays as it is.
+/// one. `process`: see [`declaring_process`]. If it is `None`, the command stays as it is.
 pub fn declaration(command: Command, process: Option<Process>) -> Command {
     match (command, process) {
         (Command::Register(register), Some(process)) => Command::Declare(Box::new(Declare {
@@ -58,8 +78,7 @@ pub fn declaration(command: Command, process: Option<Process>) -> Command {
 }
 
 /// Builds the note that says why a circuit does not have the `declared` policy. `None`: the circuit
-/// has that policy, or is not registered. `process` is set if the client has the option
-/// `follow_deployment`.
+/// has that policy, or is not registered. `process`: see [`declaring_process`].
 pub fn policy_note(
     machine: &Machine,
     name: &CircuitName,
@@ -195,6 +214,12 @@ fn why_kept(
             Some(service) => {
                 format!("The policy follows the deployments of {service:?}. Declare the same one, or none")
             }
+            None if machine.feature_level().follows_by_default() => {
+                "An existing circuit keeps its policy. Change it with `brama configure`, or let the policy \
+                 follow the deployment: state the service in BRAMA_SERVICE, or set the client's option \
+                 `follow_deployment`"
+                    .to_owned()
+            }
             None => {
                 "An existing circuit keeps its policy. Change it with `brama configure`, or let the policy \
                      follow the deployment: the client's option `follow_deployment`"
@@ -215,6 +240,13 @@ fn why_kept(
                 .to_owned(),
         )),
         Standing::Newest | Standing::Repeated => None,
+        Standing::Shared => Some((
+            "other_service",
+            "Another service may call this circuit, so it keeps its policy: `brama clients --circuit NAME` lists \
+             them. Declare the same policy or none, or use another scope. To take the circuit over, set the \
+             client's option `follow_deployment`"
+                .to_owned(),
+        )),
         Standing::Older => Some((
             "newer_process",
             "A newer process has declared its policy".to_owned(),

@@ -41,7 +41,7 @@ fn the_format_is_stable() {
         ..Default::default()
     };
     let expected = concat!(
-        r#"{"condition":"down","condition_incomplete":false,"#,
+        r#"{"client_errors":{},"condition":"down","condition_incomplete":false,"#,
         r#""failure_count":0,"generation":18446744073709551615,"last_classes":{},"metadata":{"a":"1","b":"2"},"#,
         r#""name":{"identifier":"a \"b\"\n😀"},"opened_at":"1970-01-01T12:34:56.789123Z","#,
         r#""openings_in_a_row":0,"probe_failures":0,"probe_successes":0,"probes_in_flight":0,"#,
@@ -200,7 +200,7 @@ fn errors_name_the_field() {
             "RegisterRequest",
             json!({"nme": 1}),
             "nme",
-            "is unknown; available: actor, deployment, if_exists, metadata, name, origin, policy, vocabulary",
+            "is unknown; available: actor, default_deployment, deployment, if_exists, metadata, name, origin, policy, vocabulary",
         ),
         (
             "RegisterRequest",

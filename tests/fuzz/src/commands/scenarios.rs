@@ -175,6 +175,7 @@ fn releases() -> Scenario {
         scenario.apply(Command::Declare(Box::new(Declare {
             register: register(Policy::new().max_attempts(max_attempts)),
             process: Process {
+                claim: Default::default(),
                 service: "shop".into(),
                 instance: instance.into(),
                 started_at: scenario.now,

@@ -169,6 +169,7 @@ pub(crate) async fn register(args: Register) -> CommandResult {
         Some(IfExists::Update) => v1::IfExists::Update,
     };
     let request = v1::RegisterRequest {
+        default_deployment: None,
         name: Some(args.name.name()),
         policy: Some(args.policy.policy()),
         metadata: args.metadata.into_iter().collect(),

@@ -1,9 +1,13 @@
 //! Values that feature level 14 has added.
 
 use super::{TIME, name};
-use crate::command::{Batch, Bootstrap, Command, Configure, Register};
+use crate::command::{Batch, Bootstrap, Command, Configure, Declare, Register, ReportBatch, ReportItem};
+use crate::controller::decision::{Action, Decision};
+use crate::event::incident::Trigger;
+use crate::policy::deployment::{Claim, Process};
 use crate::policy::{ClassRule, ClassRules, Policy};
-use crate::types::ids::ClusterId;
+use crate::report::{Outcome, ReportDetails, Summary};
+use crate::types::ids::{CircuitId, ClusterId};
 use crate::{FeatureLevel, Machine};
 
 fn policy(classes: ClassRules) -> Policy {
@@ -30,6 +34,36 @@ pub(super) fn batch() -> Batch {
         set: policy(ignoring("KeyError").without("410")),
         ..Configure::default()
     };
+    let declare = |claim| {
+        Command::Declare(Box::new(Declare {
+            register: Register::new(name(None, "followed")),
+            process: Process {
+                service: "shop".into(),
+                claim,
+                ..Process::default()
+            },
+        }))
+    };
+    let details = ReportDetails {
+        client_errors: [(401, 1)].into_iter().collect(),
+        ..ReportDetails::default()
+    };
+    let report = ReportBatch {
+        items: vec![ReportItem {
+            details: Some(Box::new(details)),
+            ..ReportItem::new(name(None, "pay"), Summary::of(Outcome::Success))
+        }],
+        ..ReportBatch::default()
+    };
+    let incident = Decision {
+        circuit: CircuitId(0),
+        generation: 1,
+        action: Action::BeginIncident {
+            trigger: Trigger::WrongRequests { count: 600 },
+            service: None,
+            status: Some(401),
+        },
+    };
     Batch {
         time: TIME,
         random: 300,
@@ -37,11 +71,19 @@ pub(super) fn batch() -> Batch {
             Command::Bootstrap(Box::new(bootstrap)),
             Command::Register(Box::new(register)),
             Command::Configure(Box::new(configure)),
+            declare(Claim::ByDefault),
+            declare(Claim::Alone),
+            Command::Report(report),
+            Command::Decide {
+                term: 7,
+                decisions: vec![incident],
+            },
         ],
     }
 }
 
-/// A state with a lineage, and with a circuit that has rules of classes from two layers.
+/// A state with a lineage, and with a circuit that has rules of classes from two layers, and has
+/// got a 4xx.
 pub(super) fn snapshot() -> Vec<u8> {
     let mut machine = Machine::new();
     assert!(machine.apply(7, &batch()).iter().all(Result::is_ok));
@@ -49,6 +91,10 @@ pub(super) fn snapshot() -> Vec<u8> {
     assert_eq!(
         machine.status(&name(None, "pay")).unwrap().policy.classes.len(),
         2
+    );
+    assert_eq!(
+        machine.status(&name(None, "pay")).unwrap().client_errors.total(),
+        1
     );
     let mut bytes = Vec::new();
     machine.freeze().write_to(&mut bytes).unwrap();

@@ -22,6 +22,7 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
                 registrant: Default::default(),
             },
             process: Process {
+                claim: Default::default(),
                 service: "checkout".into(),
                 instance: instance.into(),
                 started_at: ClusterTime::from_micros(400),

@@ -1,7 +1,7 @@
 //! The commands of scripts for layers, deployments and the entries of files.
 
 use brama_core::command::Declare;
-use brama_core::policy::deployment::Process;
+use brama_core::policy::deployment::{Claim, Process};
 use brama_core::policy::entries::{Apply, Entry, EntryChange};
 use brama_core::policy::layers::{Field, FieldValue, LayerChange, Settings, Target};
 use brama_core::policy::spec::Value;
@@ -24,6 +24,12 @@ pub(crate) fn run(script: &mut Script, command: &str, arguments: &mut Arguments<
                 service: arguments.text("service").unwrap_or_default().into(),
                 instance: arguments.text("instance").unwrap_or_default().into(),
                 started_at: START.plus_ms(arguments.duration("started")?.unwrap_or(script.ms)),
+                claim: match arguments.text("claim") {
+                    None => Claim::Explicit,
+                    Some("default") => Claim::ByDefault,
+                    Some("alone") => Claim::Alone,
+                    Some(other) => return Err(format!("claim={other}").into()),
+                },
             };
             let machine = &script.machine;
             if !machine.needs_declaration(&register.name, &register.policy, &process, script.now()) {

@@ -11,6 +11,7 @@ use brama_core::circuit::StateName;
 use brama_core::command::query::{Availability, CircuitStatus, ListQuery};
 use brama_core::command::reply::{Admission, BatchReply, ItemReply, Reply};
 use brama_core::command::{Command, PermitId, Registrant};
+use brama_core::policy::deployment::Claim;
 use brama_core::policy::layers::{Field, Target};
 use brama_core::status::ramp;
 use brama_core::{CircuitName, Machine, Refusal};
@@ -33,19 +34,38 @@ impl Circuits for Api {
         request: Request<v1::RegisterRequest>,
     ) -> Result<Response<v1::RegisterResponse>, Status> {
         let (message, deadline) = open(request)?;
-        let process = message.deployment.as_ref();
-        let process = process.map(|deployment| convert::process(deployment, self.replica.now()));
+        let level = self.replica.read(|machine| machine.feature_level());
+        let mut process = convert::declaring_process(&message, level, self.replica.now());
         let has_policy = message.policy.is_some();
         let mut command = convert::register(message).map_err(errors::refusal)?;
         let mut declared = None;
         if let Command::Register(register) = &mut command {
             register.is_restricted = !access::may_operate();
-            if !register.is_restricted {
+            // Only a client states an instance. Without access control, it has each role.
+            let is_client = level.follows_by_default()
+                && process
+                    .as_ref()
+                    .is_some_and(|process| !process.instance.is_empty());
+            if !register.is_restricted && !is_client {
                 register.registrant = Registrant::Operator;
             }
             declared = has_policy.then(|| register.policy.clone());
+            if let Some(process) = process
+                .as_mut()
+                .filter(|process| process.claim == Claim::ByDefault)
+            {
+                // This node may not know yet that the circuit exists.
+                self.replica.linearize(deadline).await.map_err(errors::read)?;
+                let names = [register.name.clone()].into();
+                if !self
+                    .called_only_by(&process.service, names, deadline)
+                    .await
+                    .is_empty()
+                {
+                    process.claim = Claim::Alone;
+                }
+            }
         }
-        let process = process.filter(|_| has_policy);
         if process.is_some() && !self.has_layers() {
             // This node may not know the level of the cluster yet.
             self.ensure_consistency(None, Level::Linearizable(true), deadline)

@@ -18,6 +18,7 @@ mod pagination;
 mod policies;
 mod registrations;
 mod report_stream;
+mod takeovers;
 mod webhooks;
 
 use std::time::Duration;

@@ -310,6 +310,9 @@ impl Api {
         );
         let frozen = self.replica.read(Machine::freeze);
         let read = move || {
+            if let Some((service, names)) = &query.shared {
+                return clients.shared(service, names, &query, &frozen.reader(), now);
+            }
             let Some(selector) = &query.removed else {
                 return clients.read(&query, node_id, now);
             };
@@ -427,6 +430,14 @@ fn client_query(question: &v1::NodeClientsRequest) -> Result<ClientQuery, Status
         removed: (question.removed.clone())
             .map(|removed| selector(Some(removed)))
             .transpose()?,
+        shared: match &question.shared {
+            Some(shared) => {
+                let names = shared.names.iter().map(|name| convert::circuit_name(Some(name)));
+                let names = names.collect::<Result<_, _>>().map_err(errors::refusal)?;
+                Some((shared.service.clone(), names))
+            }
+            None => None,
+        },
     })
 }
 

@@ -6,7 +6,7 @@ use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
 use brama_core::policy::Policy;
-use brama_core::policy::deployment::Process;
+use brama_core::policy::deployment::{Claim, Process};
 use brama_core::{ClusterTime, Command, FeatureLevel, Machine, Refusal};
 use brama_proto::{VOCABULARY, convert, v1};
 
@@ -44,7 +44,7 @@ impl Registration {
             process_age_ms: register.process_age_ms,
             instance: client.instance.clone(),
         };
-        let mut command = convert::register(v1::RegisterRequest {
+        let request = v1::RegisterRequest {
             name: Some((&wanted.name).into()),
             policy: register.policy,
             metadata: register.metadata,
@@ -52,8 +52,11 @@ impl Registration {
             vocabulary: VOCABULARY,
             actor: Some(client.service.clone()),
             origin: Some(client.host.clone()),
-            deployment: None,
-        });
+            default_deployment: register.follow_by_default.then(|| deployment.clone()),
+            deployment: register.follow.then_some(deployment),
+        };
+        let process = convert::declaring_process(&request, level, sent_at);
+        let mut command = convert::register(request);
         Self {
             declared: match &mut command {
                 Ok(Command::Register(register)) if has_policy => {
@@ -62,7 +65,7 @@ impl Registration {
                 }
                 _ => None,
             },
-            process: (register.follow && has_policy).then(|| convert::process(&deployment, sent_at)),
+            process,
             command,
         }
     }
@@ -93,10 +96,14 @@ impl Api {
                 is_absent || machine.awaits_registration(&wanted.name)
             })
         };
+        let has_default = self.replica.read(Machine::feature_level).follows_by_default();
+        let follows = |register: &v1::CircuitRegistration| {
+            register.follow || (register.follow_by_default && has_default)
+        };
         let may_write = |(wanted, register): &(Wanted, Option<v1::CircuitRegistration>)| {
             register
                 .as_ref()
-                .is_some_and(|register| register.follow || is_missing(wanted))
+                .is_some_and(|register| follows(register) || is_missing(wanted))
         };
         if circuits.wanted.iter().any(may_write) {
             // This node may not know yet that somebody has unregistered a circuit, or declared it.
@@ -107,12 +114,20 @@ impl Api {
         let sent_at = ClusterTime::from_micros(now.as_micros().saturating_sub(waited));
         let unnamed = v1::ClientInfo::default();
         let client = request.client.as_ref().unwrap_or(&unnamed);
+        let by_default = circuits.wanted.iter().filter_map(|(wanted, register)| {
+            let register = register.as_ref()?;
+            (register.follow_by_default && !register.follow && register.policy.is_some())
+                .then_some(&wanted.name)
+        });
+        let alone = self
+            .called_only_by(&client.service, by_default.cloned().collect(), deadline)
+            .await;
         let (mut writes, mut compared) = (Vec::new(), Vec::new());
         for (wanted, register) in std::mem::take(&mut circuits.wanted) {
             let register = register.filter(|register| {
                 let is_repeated =
                     !request.items.is_empty() && !self.warnings.compares(&client.instance, &wanted.name, now);
-                register.follow || !is_repeated || is_missing(&wanted)
+                follows(register) || !is_repeated || is_missing(&wanted)
             });
             let Some(register) = register else {
                 circuits.wanted.push((wanted, None));
@@ -121,8 +136,11 @@ impl Api {
             let Registration {
                 command,
                 declared,
-                process,
+                mut process,
             } = Registration::new(&wanted, register, client, sent_at, level);
+            if let Some(process) = process.as_mut().filter(|_| alone.contains(&wanted.name)) {
+                process.claim = Claim::Alone;
+            }
             let follows = process.clone().filter(|_| level.has_layers());
             let is_due = is_missing(&wanted)
                 || (self.has_circuit(&wanted.name)
