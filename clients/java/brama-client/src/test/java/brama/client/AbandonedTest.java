@@ -98,12 +98,11 @@ final class AbandonedTest {
   }
 
   @Test
-  void withoutASuccessOnlyTheTimeoutTellsAHang() {
+  void withoutASuccessNothingTellsAHang() {
     Circuit circuit = after(builder());
     circuit.call(() -> new CannedResponse(404, Map.of()));
     assertEquals(Outcome.IGNORED, circuit.acquire().took(LONG).cancel());
-    assertEquals(Outcome.IGNORED, circuit.withTimeout(LONG).acquire().took(LONG).cancel());
-    assertEquals(Outcome.FAILURE, circuit.withTimeout(QUICK).acquire().took(LONG).cancel());
+    assertEquals(Outcome.IGNORED, circuit.withTimeout(QUICK).acquire().took(LONG).cancel());
   }
 
   @Test

@@ -73,23 +73,25 @@ final class AbandonedCalls {
   }
 
   /**
-   * Returns whether a cancelled call has run unusually long, while none has succeeded. {@code
-   * timeout} is that of the circuit, or {@code NEVER}.
+   * Returns whether a cancelled call has run unusually long, while none has succeeded. The
+   * circuit's timeout is no measure: it ends other calls by itself, and a {@code Call} can be a
+   * stream that flows unseen.
    */
-  boolean isLate(CallState call, long timeout, long now) {
+  boolean isLate(CallState call, long now) {
     long last = succeededAt;
-    long least = last == -NEVER ? timeout : normal(timeout) / 10 * 9;
-    return last <= call.began && call.duration(now) > Math.max(SHORTEST_HANG, least);
+    return last != -NEVER
+        && last <= call.began
+        && call.duration(now) > Math.max(SHORTEST_HANG, normal() / 10 * 9);
   }
 
   /** Notes a {@linkplain #isLate late} call, and returns whether it is a timeout. */
-  synchronized boolean counts(CallState call, long timeout, long now) {
+  synchronized boolean counts(CallState call, long now) {
     long ran = call.duration(now);
     boolean isFirst = succeededAt >= patienceAt;
     boolean hung;
     if (isFirst || ran > patience + patience / 10 + JITTER) {
       // A timeout repeats. If callers wait longer and longer, the calls may only be long.
-      hung = isFirst && ran > 2 * normal(timeout);
+      hung = isFirst && ran > 2 * normal();
       patience = ran;
       patienceAt = now;
     } else {
@@ -102,7 +104,7 @@ final class AbandonedCalls {
     return true;
   }
 
-  private long normal(long timeout) {
-    return succeededAt == -NEVER ? timeout / 2 : Math.max(longest, longestBefore);
+  private long normal() {
+    return Math.max(longest, longestBefore);
   }
 }

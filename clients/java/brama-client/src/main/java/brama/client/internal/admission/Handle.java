@@ -1,17 +1,11 @@
 package brama.client.internal.admission;
 
-import brama.client.internal.base.Clock;
 import brama.client.internal.outcome.Classifier;
 
 /**
  * What a running call keeps of the {@code Circuit} that has admitted it. Several of these can share
  * a gate, each with its own rules for errors.
  *
- * @param timeout that of its calls, or {@code NEVER}
  * @param use the client keeps the gate for as long as anything refers to this object
  */
-public record Handle(Classifier classifier, long timeout, Object use) {
-  public Handle(Classifier classifier, Object use) {
-    this(classifier, Clock.NEVER, use);
-  }
-}
+public record Handle(Classifier classifier, Object use) {}

@@ -135,10 +135,10 @@ public final class Ticket extends CallState implements Call {
     }
     boolean counts =
         !sawRejection
-            && gate.abandoned.isLate(this, handle.timeout(), now)
+            && gate.abandoned.isLate(this, now)
             && !gate.context.status.isEnding()
             && !(probe && gate.get(() -> gate.probes.onCancelled(this, now)))
-            && gate.abandoned.counts(this, handle.timeout(), now);
+            && gate.abandoned.counts(this, now);
     return counts ? classifier.abandoned(duration(now)) : null;
   }
 

@@ -55,8 +55,8 @@ public final class Guard implements Circuit {
     this.commands = commands;
     this.gate = gate;
     this.runtime = runtime;
+    this.handle = handle;
     this.timeout = timeout == null ? NEVER : Checks.nanos(timeout);
-    this.handle = new Handle(handle.classifier(), this.timeout, handle.use());
   }
 
   @Override
