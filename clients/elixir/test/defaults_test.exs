@@ -59,7 +59,7 @@ defmodule Brama.DefaultsTest do
     test "a hang under an outer timeout opens the circuit, with adaptive: #{adaptive}" do
       Brama.register("bank", adaptive: unquote(adaptive), max_attempts: 2)
       Brama.call("bank", fn -> :ok end)
-      for _ <- 1..2, do: cancel(hang("bank"), 400)
+      eventually(fn -> cancel(hang("bank"), 400) == :ok and state("bank") == :open end)
       assert {:ok, %{state: :open, reason: "abandoned after " <> _}} = Brama.status("bank")
     end
 
@@ -81,6 +81,22 @@ defmodule Brama.DefaultsTest do
       cancel(tasks, 400)
       assert Enum.uniq(Enum.map(~w(new hedged long quick limited group), &state/1)) == [:closed]
     end
+  end
+
+  test "a limit that repeats counts after a slow success" do
+    Brama.register("bank", max_attempts: 1)
+    Brama.call("bank", fn -> Process.sleep(2_000) end)
+    cancel(hang("bank"), 2_500)
+    assert state("bank") == :closed
+    eventually(fn -> cancel(hang("bank"), 2_500) == :ok and state("bank") == :open end)
+  end
+
+  test "calls that are cancelled one by one count once" do
+    Brama.call("bank", fn -> :ok end)
+    tasks = Enum.flat_map(1..5, fn _ -> hang("bank") end)
+    Process.sleep(500)
+    for task <- tasks, do: cancel([task], 100)
+    assert {:ok, %{failure_count: 1}} = Brama.status("bank")
   end
 
   test "the offline breaker of an adaptive circuit counts no wrong request" do
@@ -192,6 +208,7 @@ defmodule Brama.DefaultsTest do
     for task <- tasks, do: Task.shutdown(task, :brutal_kill)
     eventually(fn -> Enum.all?(tasks, &(Brama.Admission.Callers.calls_of(&1.pid) == [])) end)
     :sys.get_state(Brama.Callers, :infinity)
+    :ok
   end
 
   defp half_open(name) do

@@ -104,6 +104,20 @@ def test_calls_that_are_cancelled_together_count_once(circuit: Circuit) -> None:
     assert (totals(circuit), circuit.state) == ((1, 1, 19, 0), "closed")
 
 
+def test_a_limit_that_repeats_counts_after_a_slow_success(circuit: Circuit) -> None:
+    tell(circuit, lambda circuit: leave(call(circuit, HANG), 1), 3, normal=0.7)
+    assert totals(circuit) == (1, 2, 1, 0)
+
+
+def test_calls_that_are_cancelled_one_by_one_count_once(circuit: Circuit) -> None:
+    tell(
+        circuit,
+        lambda circuit: asyncio.gather(*(leave(call(circuit, HANG), 5 + n / 10) for n in range(5))),
+        1,
+    )
+    assert totals(circuit) == (1, 1, 4, 0)
+
+
 def test_an_outage_does_not_erase_the_normal_duration(circuit: Circuit) -> None:
     tell(circuit, lambda circuit: leave(call(circuit, HANG), 2000), 3)
     assert totals(circuit) == (1, 3, 0, 0)

@@ -281,6 +281,17 @@ async def a_block_is_cancelled_after_the_timeout() -> None:
 
 
 @program
+async def slow_queries_are_cancelled() -> None:
+    connection = type("Connection", (Transaction,), {"execute": staticmethod(asyncio.sleep)})()
+    with leaping_time() as leap:
+        async with circuit(timeout=600).call(lambda: connection):
+            for _ in range(10):
+                asyncio.get_running_loop().call_soon(leap, 200)
+                await connection.execute(199)
+            raise asyncio.CancelledError
+
+
+@program
 async def a_block_with_progress_is_cancelled() -> None:
     with leaping_time() as leap:
         async with circuit(timeout=600).call(Transaction):
@@ -675,6 +686,11 @@ def an_ignored_type_with_a_rule_for_its_status() -> None:
     missing = type("NoSuchKey", (botocore.exceptions.ClientError,), {})
     error = missing({"ResponseMetadata": {"HTTPStatusCode": 404}}, "GetObject")
     circuit({"classes": {"NoSuchKey": "ignored", "404": 3}}).call(throw, error)
+
+
+@program
+def a_returned_503() -> object:
+    return circuit().call(requests.get, f"{world.url}/503").status_code
 
 
 @program

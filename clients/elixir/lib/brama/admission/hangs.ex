@@ -11,12 +11,15 @@ defmodule Brama.Admission.Hangs do
   @type t :: :atomics.atomics_ref()
 
   # The longest successes of this period and of the previous one, the end of this period, the last
-  # success, and the last cancellation that has counted.
+  # success, and the last cancellation that has counted. The *patience* is the longest abandoned
+  # call, which a success after `@patience_at` makes void.
   @longest 1
   @earlier 2
   @period_until 3
   @succeeded_at 4
   @counted_at 5
+  @patience 6
+  @patience_at 7
   @never -(2 ** 58)
 
   @shortest_hang 250
@@ -26,9 +29,9 @@ defmodule Brama.Admission.Hangs do
 
   @spec new() :: t()
   def new do
-    hangs = :atomics.new(5, [])
+    hangs = :atomics.new(7, [])
 
-    for index <- [@period_until, @succeeded_at, @counted_at],
+    for index <- [@period_until, @succeeded_at, @counted_at, @patience_at],
         do: :atomics.put(hangs, index, @never)
 
     hangs
@@ -54,11 +57,32 @@ defmodule Brama.Admission.Hangs do
   def counts?(hangs, permit) do
     {now, began} = {Clock.now(), Permit.admitted_at(permit)}
     succeeded_at = :atomics.get(hangs, @succeeded_at)
-    normal = max(:atomics.get(hangs, @longest), :atomics.get(hangs, @earlier))
-    limit = if succeeded_at == @never, do: permit.options[:timeout], else: 2 * normal
+    longest = max(:atomics.get(hangs, @longest), :atomics.get(hangs, @earlier))
+    timeout = permit.options[:timeout]
 
-    limit != nil and now - began > max(limit, @shortest_hang) and succeeded_at <= began and
-      now - :atomics.get(hangs, @counted_at) > @group and
+    {least, normal} =
+      if succeeded_at == @never,
+        do: {timeout, timeout && timeout / 2},
+        else: {0.9 * longest, longest}
+
+    least != nil and now - began > max(least, @shortest_hang) and succeeded_at <= began and
+      overdue?(hangs, began, normal, now) and now - :atomics.get(hangs, @counted_at) > @group and
       :atomics.put(hangs, @counted_at, now) == :ok
+  end
+
+  # A time limit repeats. If callers wait longer and longer, the calls may only be long.
+  defp overdue?(hangs, began, normal, now) do
+    {ran, patience, patience_at} =
+      {now - began, :atomics.get(hangs, @patience), :atomics.get(hangs, @patience_at)}
+
+    first? = :atomics.get(hangs, @succeeded_at) >= patience_at
+
+    if first? or ran > 1.1 * patience + 100 do
+      :atomics.put(hangs, @patience, ran)
+      :atomics.put(hangs, @patience_at, now)
+      first? and ran > 2 * normal
+    else
+      began >= patience_at and ran > patience / 2
+    end
   end
 end

@@ -321,12 +321,13 @@ class Attempt(Running):
         if self.rules.drop_limit is not None or self.counted or (shared.alone and not shared.standalone):
             return None
         with shared.lock:
-            now = shared.now()
+            if hangs.excuses(self, now := shared.now()):
+                return None
             if self.hides_deliveries:
                 has_hung = bool(self._progress and self._progress.hangs())
             else:
                 has_hung = hangs.is_overdue(self, self.rules.timeout, now)
-            return abandoned(now - self.began) if has_hung and hangs.counts(self, now) else None
+            return abandoned(now - self.began) if has_hung and hangs.begins_a_group(now) else None
 
     def on_failed_fallback(self) -> None:
         """Says that the caller of a rejected call gets an exception after all."""
