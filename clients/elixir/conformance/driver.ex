@@ -52,7 +52,9 @@ defmodule Brama.ConformanceDriver do
 
       {:error, status} ->
         Agent.stop(owner)
-        {%{admitted: false, reason: status.reason, retry_after_ms: status.retry_after}, state}
+
+        {%{admitted: false, reason: status.reason_text, retry_after_ms: status.retry_after},
+         state}
     end
   end
 
