@@ -78,6 +78,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     start_without_cluster(endpoints.clone()).await?.close().await;
     let client = Client::builder()
         .endpoints(endpoints)
+        .actor("shop")
         .timeout(Duration::from_secs(3))
         .on_unreachable(OnUnreachable::LocalBreaker)
         .connect()
@@ -87,7 +88,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     // Every replica does this when it starts. The newest one sets the policy. This one lets the
     // example open and recover quickly. A real service uses `Policy::new().adaptive(true)`.
     let policy = Policy::new().max_attempts(2).expiry(Duration::from_millis(500));
-    let registered = payments.follow_deployment().register(policy).await?;
+    let registered = payments.register(policy).await?;
     println!(
         "registered: {}, created: {}",
         registered.circuit.state.name(),
@@ -122,7 +123,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         Err(CallError::Inner(error)) => println!("the bank said: {error}"),
         // The circuit rejected the call: it is open, or half-open without a free permit.
         Err(CallError::Rejected { retry_after, .. }) => println!("rejected, retry in {retry_after:?}"),
-        // The call was not made: the client could not find out whether it is allowed.
+        // The call was not made: the name is invalid, or the program has too many circuits.
         Err(CallError::Cluster(error)) => println!("not made: {error}"),
     }
 
@@ -132,8 +133,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
         Ok(receipt) => println!("paid in time: {receipt}"),
         Err(error) => println!("not paid in time: {error}"),
     }
-    // Calls that something outside ends, e.g. because the caller has disconnected.
-    payments.set_drop_limit(Some(Duration::from_secs(1)))?;
 
     // An invalid request is not a failure of the bank.
     let classify = |result: &Result<&str, String>| match result {

@@ -1,7 +1,7 @@
 //! Guards requests of `reqwest`: one, or all of a client. Run `brama dev` in one terminal, and
 //! `cargo run -p brama-client --example reqwest http://127.0.0.1:7401/readyz` in another.
 
-use brama_client::{Circuit, Classified, Client, HttpStatus, Policy};
+use brama_client::{Circuit, Classified, Client, HttpStatus};
 use reqwest::{Request, Response};
 use reqwest_middleware::{ClientBuilder, Error, Middleware, Next, Result};
 
@@ -16,12 +16,12 @@ impl Middleware for Guard {
         extensions: &mut http::Extensions,
         next: Next<'_>,
     ) -> Result<Response> {
-        let permit = self.0.try_acquire().await.map_err(Error::middleware)?;
+        let permit = self.0.try_acquire_owned().await.map_err(Error::middleware)?;
         let result = next.run(request, extensions).await;
-        permit.complete(match &result {
-            Ok(response) => HttpStatus::of(response.status()),
-            Err(error) => Classified::from_error(error),
-        });
+        match &result {
+            Ok(response) => _ = permit.responded(response.status(), response.headers(), &[]),
+            Err(error) => permit.complete(Classified::from_error(error)),
+        }
         result
     }
 }
@@ -36,7 +36,6 @@ async fn main() -> std::result::Result<(), Box<dyn std::error::Error>> {
         .connect()
         .await?;
     let upstream = client.circuit("upstream").scope("reqwest");
-    upstream.register_with(Policy::default()).await?;
 
     let web = reqwest::Client::new();
     let request = web.get(&url).send();

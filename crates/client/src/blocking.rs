@@ -35,7 +35,7 @@ use crate::calls::permit::Permit;
 use crate::calls::running::Running;
 use crate::client::builder::ClientBuilder;
 use crate::client::{self, circuit};
-use crate::outcome::classified::Classified;
+use crate::outcome::classified::{Classified, with_client_error};
 use crate::session::cache::connectivity::Health;
 use crate::session::report_task::ReportStats;
 use crate::types::call_error::{CallError, NotMade};
@@ -202,6 +202,15 @@ impl Circuit {
         }
     }
 
+    /// As [`Circuit::keep_policy`](crate::Circuit::keep_policy).
+    #[must_use]
+    pub fn keep_policy(&self) -> Self {
+        Self {
+            circuit: self.circuit.keep_policy(),
+            runtime: self.runtime.clone(),
+        }
+    }
+
     /// As [`Circuit::register_with`](crate::Circuit::register_with).
     ///
     /// # Errors
@@ -274,8 +283,9 @@ impl Circuit {
     ) -> Result<T, CallError<E>> {
         let mut permit = self.try_acquire().map_err(CallError::widen)?;
         let result = Running::new(&mut permit).enter(work);
-        crate::calls::unseen::check::<T>(&mut permit);
-        permit.end(classify(&result).ending_of(&result));
+        let ending = with_client_error(|| classify(&result).ending_of(&result));
+        let ending = crate::calls::unseen::check::<T>(&mut permit, ending);
+        permit.end(ending);
         result.map_err(CallError::Inner)
     }
 }

@@ -205,6 +205,7 @@ pub use brama_macros::circuit_breaker;
 #[doc(hidden)]
 pub mod __guard {
     pub use crate::calls::within::within;
+    pub use crate::global::returned::{EndingOfDebug, EndingOfResponse, EndingOfValue, Returned};
     pub use crate::global::{acquire, acquire_blocking, complete, run, run_blocking};
     pub use crate::outcome::macro_reason::{ErrorRef, ReasonOfError, ReasonOfPointer, ReasonOfText};
 }

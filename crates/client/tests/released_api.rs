@@ -137,7 +137,7 @@ async fn calls_are_guarded_in_every_way() {
     circuit.try_acquire().await.unwrap().complete(Classified::Ignore);
     circuit.try_acquire().await.unwrap().ignore();
     let missing: Result<OwnedPermit, NotMade> = client.try_acquire_scoped("billing", "payment_api").await;
-    assert!(matches!(missing, Err(CallError::Cluster(Error::NotFound { .. }))));
+    missing.unwrap().ignore();
 
     match circuit.decide() {
         Decision::Pass(permit) => permit.failure("first"),

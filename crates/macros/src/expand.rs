@@ -115,8 +115,8 @@ pub(crate) fn expand(arguments: TokenStream, function: TokenStream) -> syn::Resu
     let client = option(arguments.client.as_ref().map(|client| quote!(#client)));
     let policy = option(arguments.policy.as_ref().map(|policy| quote!(#policy)));
     let follows = match &arguments.follow_deployment {
-        Some(choice) => quote!(#choice),
-        None => quote!(false),
+        Some(choice) => option(Some(quote!(#choice))),
+        None => option(arguments.policy.is_none().then(|| quote!(false))),
     };
     let wait = sig.asyncness.map(|_| quote!(.await));
     let target = quote!(#client, #scope, #identifier, || #policy, #follows);
@@ -150,6 +150,11 @@ pub(crate) fn expand(arguments: TokenStream, function: TokenStream) -> syn::Resu
             (&&&#guard::ErrorRef(__brama_error)).reason()
         }),
     };
+    let judge_value = quote!({
+        #[allow(unused_imports)]
+        use #guard::{EndingOfDebug as _, EndingOfResponse as _, EndingOfValue as _};
+        (&&&#guard::Returned(__brama_value)).ending()
+    });
     // This code never runs. It tells the compiler the type of the body, so that `?` in it knows the
     // error type.
     let hint = quote! {
@@ -187,7 +192,12 @@ pub(crate) fn expand(arguments: TokenStream, function: TokenStream) -> syn::Resu
             };
             #[allow(clippy::blocks_in_conditions, clippy::let_and_return, clippy::unused_unit)]
             let __brama_result: #returned = #run;
-            #guard::complete(__brama_permit, &__brama_result, |__brama_error| #classify_error);
+            #guard::complete(
+                __brama_permit,
+                &__brama_result,
+                |__brama_value| #judge_value,
+                |__brama_error| #classify_error,
+            );
             __brama_result
         }
     })

@@ -13,11 +13,10 @@ use proc_macro::TokenStream;
 /// - `scope = "billing"`: the circuit's scope.
 /// - `client = expression`: a `&Client`. Default: the
 ///   [installed](fn.install.html) one, or in tests the one of `testing::with_client`.
-/// - `policy = expression`: if the circuit is not registered, the client registers it with this
-///   policy. By default, the circuit inherits all options. An existing circuit stays as it is. A
-///   circuit that somebody has unregistered is not registered again.
-/// - `follow_deployment = true`: an existing circuit also gets the policy, after the first call.
-///   See `Circuit::follow_deployment`.
+/// - `policy = expression`: the policy of the circuit, as for `Circuit::register`. By default, a
+///   new circuit inherits all options. A circuit that somebody has unregistered stays gone.
+/// - `follow_deployment = true` or `false`: whether an existing circuit gets the policy, after the
+///   first call. See `Circuit::follow_deployment`.
 /// - `timeout = expression`: a `Duration`, for async functions. A call without a result within this
 ///   time is cancelled and counts as a failure. `From<Elapsed>` creates the function's error.
 /// - `on_error = path`: a `fn(&E) -> Classified`, which decides what an error means for the
@@ -31,7 +30,8 @@ use proc_macro::TokenStream;
 /// # Functions
 /// The function must return a `Result`. It can be async, and it can be a method, but not in an
 /// `impl` with `async_trait`. The outcome is reported as by `Circuit::call_with`: a call that
-/// panics or is dropped counts as ignored, unless the client has a `drop_limit`.
+/// panics or is dropped soon counts as ignored. A returned response of `http` or reqwest counts by
+/// its status, as with `HttpStatus`.
 ///
 /// A function that is not async blocks while the circuit is half-open, until the cluster has
 /// granted or refused a permit, for at most the client's acquire timeout. Inside a tokio runtime

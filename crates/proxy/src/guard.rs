@@ -2,11 +2,10 @@
 //!
 //! | the call | counts as |
 //! | --- | --- |
-//! | has a whole response, or its caller leaves during the body | [`HttpStatus::failure_of`] says |
+//! | has a whole response, or its caller leaves during the body | [`OwnedPermit::responded`] says |
 //! | has no response, or a cut one | a failure |
 //! | ends without a status, by a mistake of its caller or by the stop of the proxy | ignored |
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -16,8 +15,7 @@ use brama_client::{
 };
 use bytes::Bytes;
 use http::{HeaderMap, Response, StatusCode};
-use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use crate::limits::{MAX_ERROR_BYTES, URGENT_OUTCOME};
 use crate::message::{error_codes, responses};
@@ -27,22 +25,18 @@ use crate::settings::StartError;
 
 /// The wait for the answer to a registration. The client then repeats it in the background.
 const REGISTER_TIMEOUT: Duration = Duration::from_millis(500);
-/// The pause after the registration of a circuit that was missing.
-const REGISTER_PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
 pub(crate) struct Guard {
     pub(crate) circuit: Circuit,
     timeout: Duration,
     metrics: Arc<Metrics>,
-    /// Notified when a request finds that the circuit is not registered.
-    missing: Notify,
 }
 
 /// An admitted request. Dropping it reports what is known: the status, or else nothing.
 #[derive(Debug)]
 pub(crate) struct Call {
-    /// `None`: the circuit is missing.
+    /// `None` once the outcome is reported.
     permit: Option<OwnedPermit>,
     metrics: Arc<Metrics>,
     known: Known,
@@ -72,29 +66,15 @@ impl Guard {
             circuit,
             timeout,
             metrics,
-            missing: Notify::new(),
         };
         guard.register().await.map_err(StartError::Circuit)?;
         Ok(guard)
     }
 
-    /// Registers the circuit again when a request finds that somebody has unregistered it.
-    pub(crate) async fn keep_registered(&self) -> Infallible {
-        loop {
-            self.missing.notified().await;
-            if self.circuit.known_state().is_none() {
-                tracing::warn!("the circuit is not registered; requests pass unguarded until it is again");
-                // The client logs an invalid name or policy itself.
-                let _ = self.register().await;
-                sleep(REGISTER_PAUSE).await;
-            }
-        }
-    }
-
     async fn register(&self) -> Result<(), Box<Error>> {
         match timeout(
             REGISTER_TIMEOUT,
-            self.circuit.register(Policy::new().adaptive(true)),
+            self.circuit.keep_policy().register(Policy::new().adaptive(true)),
         )
         .await
         {
@@ -115,11 +95,8 @@ impl Guard {
                 self.metrics.count_call(CallOutcome::Rejected);
                 return Err(responses::rejection(cause, &rejected).into());
             }
-            // The program behind the proxy cannot decide about this error, and must keep working.
-            Err(_) => {
-                self.missing.notify_one();
-                None
-            }
+            // The name is valid, and the client has room for its only circuit.
+            Err(_) => None,
         };
         self.metrics.running_calls.fetch_add(1, Relaxed);
         Ok(Call {
@@ -162,38 +139,42 @@ impl Call {
             Kind::UpstreamUnreachable => return self.known = Known::NoConnection(failure.reason),
             _ => return,
         };
-        self.known = Known::Failure(Box::new(self.take_failure().unwrap_or(failure)));
-    }
-
-    fn take_failure(&mut self) -> Option<Failure> {
-        match std::mem::replace(&mut self.known, Known::Nothing) {
-            Known::Nothing | Known::Success => None,
-            Known::Error(error) => HttpStatus::failure_of(error.0, &error.1, &error_codes::find(&error.2)),
-            Known::Failure(failure) => Some(*failure),
-            Known::NoConnection(text) => Some(Failure::new(text)),
+        let has_failed = match &self.known {
+            Known::Error(error) => {
+                HttpStatus::failure_of(error.0, &error.1, &error_codes::find(&error.2)).is_some()
+            }
+            Known::Failure(_) | Known::NoConnection(_) => true,
+            Known::Nothing | Known::Success => false,
+        };
+        if !has_failed {
+            self.known = Known::Failure(Box::new(failure));
         }
     }
 }
 
 impl Drop for Call {
     fn drop(&mut self) {
-        let is_known = !matches!(self.known, Known::Nothing);
-        let has_error_text = matches!(self.known, Known::NoConnection(_));
-        let failure = self.take_failure();
         self.metrics.running_calls.fetch_sub(1, Relaxed);
-        self.metrics.count_call(match failure {
-            Some(_) => CallOutcome::Failure,
-            None if is_known => CallOutcome::Success,
-            None => CallOutcome::Ignored,
-        });
-        match (self.permit.take(), failure) {
-            (Some(permit), Some(failure)) if has_error_text => {
-                permit.complete(Classified::Failure(failure.reason))
-            }
-            (Some(permit), Some(failure)) => permit.failed(failure),
-            (Some(permit), None) if is_known => permit.success(),
-            (Some(permit), None) => permit.ignore(),
-            (None, _) => {}
-        }
+        let Some(permit) = self.permit.take() else { return };
+        self.metrics
+            .count_call(match std::mem::replace(&mut self.known, Known::Nothing) {
+                Known::Nothing => {
+                    permit.ignore();
+                    CallOutcome::Ignored
+                }
+                Known::Success => {
+                    permit.success();
+                    CallOutcome::Success
+                }
+                Known::Error(error) => permit.responded(error.0, &error.1, &error_codes::find(&error.2)),
+                Known::Failure(failure) => {
+                    permit.failed(*failure);
+                    CallOutcome::Failure
+                }
+                Known::NoConnection(text) => {
+                    permit.complete(Classified::Failure(text));
+                    CallOutcome::Failure
+                }
+            });
     }
 }

@@ -117,7 +117,6 @@ impl Proxy {
         tokio::select! {
             () = serve => {}
             never = accept_admins(self.admin, shared, &self.client) => match never {},
-            never = shared.guard.keep_registered() => match never {},
             never = close_expired(shared) => match never {},
         }
     }

@@ -282,7 +282,7 @@ impl Process {
                 self.acquiring.push((permit, waiting(deadline)));
                 self.send(self.request(Body::Acquire(permit), true), clock);
             }
-            Next::NotRegistered | Next::Register { .. } => unreachable!("the circuit stays registered"),
+            Next::Register { .. } => unreachable!("the circuit stays registered"),
         }
     }
 

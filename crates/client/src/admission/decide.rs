@@ -69,8 +69,6 @@ pub struct Wait {
 pub enum Next {
     /// The call has its verdict.
     Decided(Verdict),
-    /// The call fails, because the circuit is not registered and this program cannot register it.
-    NotRegistered,
     /// The call is polled again at this time, after [`Effects::wakes`](super::Effects::wakes), or
     /// when the last node becomes unreachable.
     Wait(Instant),
@@ -178,8 +176,7 @@ impl Gate {
                             deadline,
                         };
                     }
-                    None if !self.registration.has_invalid_policy => return Next::NotRegistered,
-                    // An unanswered or refused registration must not fail the call.
+                    // A removed circuit, or an unanswered or refused registration, fails no call.
                     _ => self.offline_decision(began, now),
                 },
                 Err(Need::Answer(_)) if is_down => self.offline_decision(began, now),
@@ -210,13 +207,11 @@ impl Gate {
         }
     }
 
-    /// Decides about a call that cannot wait. `None`: the circuit is not registered.
+    /// Decides about a call that cannot wait.
     #[cfg(feature = "macros")]
-    pub(crate) fn decide_at_once(&mut self, inside: Inside, now: Instant) -> Option<Verdict> {
-        let is_declared = self.registration.get().is_some() || self.registration.has_invalid_policy;
-        Some(match self.decide(inside, now, now) {
+    pub(crate) fn decide_at_once(&mut self, inside: Inside, now: Instant) -> Verdict {
+        match self.decide(inside, now, now) {
             Ok(verdict) => verdict.map(|call| self.give_slot(call, inside, now)),
-            Err(Need::Registration) if !is_declared => return None,
             Err(Need::View | Need::Registration) => {
                 self.effects.needs_view = self.awaits_view().then_some(self.settings.view_timeout);
                 self.decide_offline(&Wait::new(None, now).inside(inside), now)
@@ -224,7 +219,7 @@ impl Gate {
             Err(Need::Answer(_)) => Err(self.reject_by_hold(now)),
             Err(Need::Probe) if self.probes.passes_overdue() => Ok(Ticket::overdue_sibling(now)),
             Err(Need::Permit | Need::Probe) => Err(self.give_up(now)),
-        })
+        }
     }
 
     #[cfg(feature = "macros")]

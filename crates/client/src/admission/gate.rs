@@ -11,6 +11,7 @@ use brama_proto::v1;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
+use super::abandoned::Abandonment;
 use super::advice::Advice;
 use super::backlog::Backlog;
 use super::heard_mode::HeardMode;
@@ -56,10 +57,11 @@ pub struct Settings {
     pub view_timeout: Duration,
     /// After this time without an answer about permits, the circuit is offline.
     pub unreachable_after: Duration,
-    /// A call that is cancelled after this time is a failure. Other cancelled calls are ignored.
+    /// A call that is cancelled after this time is a failure, and before it ignored. `None`: the
+    /// durations of successes decide.
     pub drop_limit: Option<Duration>,
-    /// For programs' tests on a busy machine: a call's timeout shortens no wait, and a wait excuses
-    /// no timeout.
+    /// For programs' tests on a busy machine: a call's timeout shortens no wait, a wait excuses no
+    /// timeout, and only a `drop_limit` makes a dropped call a timeout.
     pub ignores_deadlines: bool,
     /// Whether the client has no cluster, so that the offline breaker makes all decisions.
     pub is_standalone: bool,
@@ -161,6 +163,9 @@ pub struct Gate {
     pub(super) load: LoadMeter,
     pub(super) backlog: Backlog,
     pub(super) advice: Advice,
+    pub(super) abandonment: Abandonment,
+    /// The probes, or calls of a stop, that have returned a query that has not run, in a row.
+    pub(super) unrun_probes: u8,
     /// The pause of a consumer after the last rejection.
     pub(super) backoff: Option<Backoff>,
     pub(super) watched_calls: WatchedCalls,
@@ -203,6 +208,8 @@ impl Gate {
             load: LoadMeter::default(),
             backlog: Backlog::default(),
             advice: Advice::new(seed),
+            abandonment: Abandonment::default(),
+            unrun_probes: 0,
             backoff: None,
             own_rate: OwnRate::default(),
             watched_calls: WatchedCalls::default(),
@@ -242,7 +249,10 @@ impl Gate {
     /// itself.
     pub(crate) fn fast_path(&self) -> Option<(u64, bool)> {
         // These need the age or the number of each call.
-        let measures_calls = self.settings.drop_limit.is_some()
+        let measures_calls = self
+            .settings
+            .drop_limit
+            .is_some_and(|limit| limit < Duration::MAX)
             || self.watched_calls.limit.is_some()
             || self.reporting.every_calls > 0
             || (self.reporting.load && self.load.needs_calls());

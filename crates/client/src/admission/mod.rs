@@ -27,6 +27,7 @@
 //! | [`Effects::wants_permit`] is set | [`Gate::request_in_background`] |
 //! | after each of these | [`Gate::take_effects`] |
 
+mod abandoned;
 mod advice;
 mod backlog;
 mod decide;
@@ -51,6 +52,7 @@ pub(crate) mod tests;
 mod ticket;
 mod update;
 mod view;
+mod wrong_requests;
 
 pub use self::decide::{Inside, Next, Verdict, Wait};
 pub use self::gate::{Effects, Gate, OnUnreachable, Settings};
@@ -58,7 +60,7 @@ pub use self::outcomes::recorded::Outcomes;
 pub use self::probes::NoAnswer;
 pub use self::recorder::rate_sample::ReportKind;
 pub(crate) use self::recorder::sampler::Sampler;
-pub(crate) use self::registration::Registration;
+pub(crate) use self::registration::{Follows, Registration};
 pub use self::schedule::{Due, ReportSchedule, Urgency, needs_views};
 pub use self::ticket::Ticket;
 pub use self::update::Source;

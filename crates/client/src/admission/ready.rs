@@ -25,10 +25,17 @@ pub(super) struct Backoff {
 /// Why the circuit admits only some calls. A backoff applies only while its cause stays the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
-    HalfOpen { generation: u64 },
-    Stop { generation: u64 },
+    HalfOpen {
+        generation: u64,
+    },
+    Stop {
+        generation: u64,
+    },
     /// The offline breaker with this number is half-open.
-    OfflineBreaker { number: u64, generation: u64 },
+    OfflineBreaker {
+        number: u64,
+        generation: u64,
+    },
 }
 
 enum Outlook {
@@ -95,12 +102,9 @@ impl Gate {
         }
     }
 
-    /// Whether the cluster has refused to create the circuit, or the program's policy is invalid.
+    /// Whether the next call would not register the missing circuit.
     fn decides_missing_alone(&self, now: Instant) -> bool {
-        match self.registration.get() {
-            Some(_) => self.registration.was_refused(now),
-            None => self.registration.has_invalid_policy,
-        }
+        self.registration.get().is_none() || self.registration.was_refused(now)
     }
 
     fn offline_outlook(&mut self, now: Instant) -> Outlook {

@@ -152,7 +152,7 @@ impl Gate {
         self.collect(now);
         let rule = FailureRule::of(&outcomes, &self.view.rules, &self.reporting);
         let kind = Kind::of(&outcomes.summary, rule.as_ref());
-        if kind == Kind::Failure || (kind == Kind::Slow && call.is_probe()) {
+        if (kind == Kind::Failure && !self.spares(&outcomes)) || (kind == Kind::Slow && call.is_probe()) {
             self.own.on_failure(self.view.rules.offline, now);
         }
         self.follow_offline_call(call, kind, now);
@@ -187,7 +187,8 @@ impl Gate {
         }
         let is_irrelevant =
             self.phase == Phase::Closed && self.generation == call.generation && !self.success_matters;
-        if !(is_plain && is_irrelevant && outcomes.summary.successes > 0 && !outcomes.ends_slow_call) {
+        let has_details = outcomes.ends_slow_call || outcomes.client_error.is_some();
+        if !(is_plain && is_irrelevant && outcomes.summary.successes > 0) || has_details {
             return false;
         }
         self.counted.successes += 1;
@@ -248,7 +249,7 @@ impl Gate {
             self.announce(Urgency::AtOnce);
         }
         self.follow_run(call, kind);
-        if is_current && kind == Kind::Failure {
+        if is_current && kind == Kind::Failure && !self.spares(&outcomes) {
             self.count_own_failure(outcomes, has_share && !is_sampled, now);
         }
     }
@@ -286,18 +287,17 @@ impl Gate {
             // A probe of a suspended client. The answer to its failure has the next suspension.
             self.announce(Urgency::AtOnce);
         }
-        // The gate numbers its offline breakers. A newer one must not count a call of an older one.
+        let is_spared = kind == Kind::Failure && !has_retry_after && self.spares(&outcomes);
+        // A newer breaker must not count a call of an older one.
         let is_same_breaker = self.offline.number == number;
         let Some(breaker) = self.offline.breaker(now).filter(|_| is_same_breaker) else {
             return self.follow_run(call, kind);
         };
-        // A wrong request, such as a 404 of an adaptive circuit, must not open the breaker.
-        let is_spared =
-            permit.is_none() && !has_retry_after && self.view.rules.spares(outcomes.class.as_ref());
-        let outcomes = if is_spared {
-            Outcome::Ignored.into()
-        } else {
-            outcomes
+        // A wrong request does not open the breaker. As a probe, it shows that answers come again.
+        let outcomes = match (is_spared, permit) {
+            (true, None) => Outcome::Ignored.into(),
+            (true, Some(_)) => Outcome::Success.into(),
+            (false, _) => outcomes,
         };
         let transition = breaker.report(outcomes, generation, permit);
         if transition != Transition::None {

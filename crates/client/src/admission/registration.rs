@@ -6,7 +6,7 @@
 //!
 //! See "Registration" in docs/internals/mechanisms.md.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
 use brama_core::command::IfExists;
@@ -19,11 +19,10 @@ const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Registration {
-    /// `None`: this program has not registered the circuit, or somebody has unregistered it.
+    /// Without one of the program, the first call registers the circuit without a policy.
     register: Option<Arc<Register>>,
-    /// Whether the program has made or offered one. It outlasts an unregistration, so that the
-    /// macro's next offer does not bring the circuit back.
-    is_set: bool,
+    /// Whether somebody has unregistered the circuit. No call and no offer brings it back.
+    is_unregistered: bool,
     declared: Declared,
     /// Whether the cluster has answered a registration with the declared policy.
     is_declared: bool,
@@ -36,7 +35,7 @@ pub(crate) struct Registration {
     was_registered: bool,
     /// When the cluster last refused the registration to a call.
     refused_at: Option<Instant>,
-    /// Whether the program's policy was refused. The client then decides a missing circuit alone.
+    /// Whether the program's policy was refused. No call then creates the circuit without one.
     pub(crate) has_invalid_policy: bool,
 }
 
@@ -47,8 +46,36 @@ enum Declared {
     Nothing,
     /// An existing circuit keeps its own policy.
     Policy,
-    /// The program's policy replaces the one that earlier code has declared.
-    Following,
+    /// The program's policy replaces the one that earlier code has declared. With `by_default`, the
+    /// program has not asked for that, so the cluster decides.
+    Following { by_default: bool },
+}
+
+/// Whether a registration asks that its policy follows the deployment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Follows {
+    No,
+    ByDefault,
+    Yes,
+}
+
+impl Declared {
+    fn follows(self) -> Follows {
+        match self {
+            Self::Nothing | Self::Policy => Follows::No,
+            Self::Following { by_default: true } => Follows::ByDefault,
+            Self::Following { by_default: false } => Follows::Yes,
+        }
+    }
+
+    fn of(follows: Follows) -> Self {
+        match follows {
+            Follows::No => Self::Policy,
+            _ => Self::Following {
+                by_default: follows == Follows::ByDefault,
+            },
+        }
+    }
 }
 
 /// Whether the program waits for the answer to its registration.
@@ -63,10 +90,11 @@ enum Answer {
 }
 
 impl Registration {
-    /// Drops the registration, because the circuit was unregistered and must stay gone.
+    /// The circuit was unregistered, and must stay gone. The offline breaker keeps its policy.
     pub(crate) fn forget(&mut self) {
         *self = Self {
-            is_set: self.is_set,
+            register: self.register.take(),
+            is_unregistered: true,
             noted: std::mem::take(&mut self.noted),
             ..Self::default()
         };
@@ -88,7 +116,7 @@ impl Registration {
     pub(super) fn on_removed(&mut self) {
         self.was_registered = false;
         // An older process may register the circuit first, with its old policy.
-        self.is_declared &= self.declared != Declared::Following;
+        self.is_declared &= self.declared.follows() == Follows::No;
     }
 
     /// Notes that the cluster had the circuit, and does not have it any more.
@@ -112,20 +140,19 @@ impl Registration {
     }
 
     /// Stores an explicit registration. Returns the state that [`Registration::refuse`] restores.
-    pub(crate) fn begin(&mut self, register: Arc<Register>, follows: bool) -> Self {
+    pub(crate) fn begin(&mut self, register: Arc<Register>, follows: Follows) -> Self {
         let before = self.clone();
         // A policy keeps following the deployment, unless this registration replaces it in any
         // case.
-        let followed = before.declared == Declared::Following && register.if_exists == IfExists::Keep;
+        let followed = match register.if_exists {
+            IfExists::Keep => before.declared.follows(),
+            _ => Follows::No,
+        };
         *self = Self {
             register: Some(register),
-            is_set: true,
-            declared: if follows || followed {
-                Declared::Following
-            } else {
-                Declared::Policy
-            },
-            is_declared: followed && before.is_declared,
+            is_unregistered: false,
+            declared: Declared::of(follows.max(followed)),
+            is_declared: followed != Follows::No && follows <= followed && before.is_declared,
             answer: Answer::Awaited,
             refused_at: None,
             has_invalid_policy: false,
@@ -164,15 +191,15 @@ impl Registration {
         self.get().is_some_and(|current| Arc::ptr_eq(current, register))
     }
 
-    #[cfg(feature = "macros")]
+    /// Whether the program has made or offered a registration, or the circuit must stay gone.
     pub(crate) fn is_set(&self) -> bool {
-        self.is_set
+        self.register.is_some() || self.is_unregistered
     }
 
     /// Stores the macro's registration, unless the program has made or offered one before.
     #[cfg(feature = "macros")]
     pub(crate) fn offer(&mut self, policy: Option<Policy>) {
-        if !self.is_set {
+        if !self.is_set() {
             let declared = policy.as_ref().map_or(Declared::Nothing, |_| Declared::Policy);
             self.set_offer(policy.unwrap_or_default().into(), declared);
         }
@@ -181,9 +208,9 @@ impl Registration {
     /// Replaces a registration that does not follow the deployment. Without `policy`, its policy
     /// stays.
     #[cfg(feature = "macros")]
-    pub(crate) fn offer_to_follow(&mut self, policy: Option<Policy>) {
-        let is_unregistered = self.is_set && self.register.is_none();
-        if is_unregistered || self.declared == Declared::Following {
+    pub(crate) fn offer_to_follow(&mut self, policy: Option<Policy>, follows: Follows) {
+        let is_outranked = follows == Follows::ByDefault && self.declared != Declared::Nothing;
+        if self.is_unregistered || is_outranked || self.declared.follows() == Follows::Yes {
             return;
         }
         let earlier = self.register.as_deref().cloned().unwrap_or_default();
@@ -196,30 +223,34 @@ impl Registration {
             // The awaited answer is for the earlier registration. The new one must still be sent.
             self.answer = Answer::Missing;
         }
-        self.set_offer(register, Declared::Following);
+        self.set_offer(register, Declared::of(follows));
     }
 
     #[cfg(feature = "macros")]
     fn set_offer(&mut self, register: Register, declared: Declared) {
         self.register = Some(Arc::new(register));
-        (self.is_set, self.declared, self.is_declared) = (true, declared, false);
+        (self.declared, self.is_declared) = (declared, false);
     }
 
-    pub(crate) fn must_follow(&self) -> bool {
-        self.declared == Declared::Following && !self.is_declared
+    /// What the next registration asks for.
+    pub(crate) fn must_follow(&self) -> Follows {
+        match self.is_declared {
+            true => Follows::No,
+            false => self.declared.follows(),
+        }
     }
 
-    /// The cluster has answered. `followed`: whether the registration asked to follow.
-    pub(crate) fn on_declared(&mut self, followed: bool) {
+    /// The cluster has answered. `followed`: what the registration asked for.
+    pub(crate) fn on_declared(&mut self, followed: Follows) {
         // A policy that must follow is declared only by a registration that has asked for that.
-        self.is_declared |= followed || self.declared != Declared::Following;
+        self.is_declared |= followed >= self.declared.follows();
     }
 
     /// Returns whether the client must log a note of this kind, and remembers that it has.
     pub(crate) fn take_note(&mut self, kind: &str) -> bool {
         // Only the first registration asks to follow. A later one can get the note `kept`, which
         // would wrongly suggest that the program does not follow.
-        let is_void = kind == "kept" && self.declared == Declared::Following;
+        let is_void = kind == "kept" && self.declared.follows() == Follows::Yes;
         let is_new = !is_void && !self.noted.iter().any(|noted| noted == kind);
         if is_new {
             self.noted.push(kind.to_owned());
@@ -227,8 +258,12 @@ impl Registration {
         is_new
     }
 
+    /// How a call registers the missing circuit. `None`: it must stay gone, or the program's only
+    /// policy is invalid.
     pub(crate) fn get(&self) -> Option<&Arc<Register>> {
-        self.register.as_ref()
+        static WITHOUT_POLICY: LazyLock<Arc<Register>> = LazyLock::new(|| Arc::new(Policy::new().into()));
+        let at_first_use = || (!self.has_invalid_policy).then(|| &*WITHOUT_POLICY);
+        (self.register.as_ref().or_else(at_first_use)).filter(|_| !self.is_unregistered)
     }
 
     /// The stored registration, if nobody can have unregistered the circuit.

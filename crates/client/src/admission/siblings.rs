@@ -18,7 +18,7 @@ pub(super) enum ProbeEnd {
     /// The probe has ended because a half-open circuit has rejected a call inside it.
     Rejected,
     Cancelled,
-    /// Cancelled after the `drop_limit`, which counts as a failure.
+    /// Cancelled so late that it counts as a timeout.
     CancelledAsFailure,
 }
 
@@ -74,11 +74,15 @@ impl Siblings {
         self.rejections = None;
     }
 
+    /// Whether a rejected sibling explains why this probe is cancelled now.
+    pub(super) fn is_blamed(&self, admitted_at: Instant, now: Instant) -> bool {
+        self.rejections.is_some_and(|last| {
+            last.unanswered > 0 && last.began < admitted_at + SIBLING_AGE && now <= last.at + BLAME_WINDOW
+        })
+    }
+
     pub(super) fn on_probe_end(&mut self, end: ProbeEnd, admitted_at: Instant, now: Instant) {
         let is_new_round = Some(admitted_at) >= self.counted_at;
-        let is_blamed = self.rejections.is_some_and(|last| {
-            last.unanswered > 0 && last.began < admitted_at + SIBLING_AGE && now <= last.at + BLAME_WINDOW
-        });
         match end {
             ProbeEnd::Success => {
                 self.keep_waiting = self.wait();
@@ -90,7 +94,7 @@ impl Siblings {
                 self.unreliable_until = Some(now + BLAME_WINDOW);
             }
             ProbeEnd::Failure => self.late_rounds = 0,
-            ProbeEnd::Cancelled if is_blamed => self.keep_waiting = true,
+            ProbeEnd::Cancelled if self.is_blamed(admitted_at, now) => self.keep_waiting = true,
             ProbeEnd::Cancelled | ProbeEnd::CancelledAsFailure
                 if is_new_round && self.rejections.is_some() =>
             {

@@ -232,6 +232,7 @@ pub(crate) fn status(state: StateName, generation: u64, revision: u64) -> Circui
         mode: None,
         slow_failures: 0,
         wrong_requests: 0,
+        client_errors: Default::default(),
         incident: None,
         shedding: None,
         limit: None,

@@ -2,6 +2,7 @@
 //! excused by lost time. See "Decide" and "Stalls" in docs/internals/mechanisms.md.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
 use brama_core::command::PermitId;
@@ -16,6 +17,10 @@ use crate::base::lost_time::{MIN_LOST, MIN_PAUSE, Stalled};
 use crate::outcome::class;
 use crate::outcome::ending::{CallOutcome, Ending};
 
+/// So many probes in a row may return a query that has not run. The last one is a success, because
+/// the circuit would otherwise never close.
+const MAX_UNRUN_PROBES: u8 = 3;
+
 /// What is needed to count the outcome of an admitted call.
 #[derive(Clone, Copy, Debug)]
 pub struct Ticket {
@@ -26,9 +31,11 @@ pub struct Ticket {
     /// How long the call has waited for the client before its admission.
     waited: Duration,
     /// The call's key in [`WatchedCalls`]. `None`: the call cannot become slow.
-    number: Option<u64>,
+    number: Option<NonZeroU64>,
     /// The call's slot. `None`: the call does not count for the load.
     slot: Option<Slot>,
+    /// Whether the call goes on after a first answer, as a stream does.
+    pub(super) has_delivered: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -64,7 +71,7 @@ pub(super) struct WatchedCalls {
     pub(super) limit: Option<Duration>,
     /// The calls by their numbers. A call is removed when it ends or becomes slow.
     calls: BTreeMap<u64, Ticket>,
-    next_number: u64,
+    last_number: u64,
     /// When the oldest call may have become slow.
     pub(super) check_at: Option<Instant>,
 }
@@ -104,6 +111,7 @@ impl Ticket {
             waited: Duration::ZERO,
             number: None,
             slot: None,
+            has_delivered: false,
         }
     }
 
@@ -172,9 +180,9 @@ impl Gate {
         }
         let watched = &mut self.watched_calls;
         if let Some(limit) = watched.limit {
-            call.number = Some(watched.next_number);
-            watched.calls.insert(watched.next_number, call);
-            watched.next_number += 1;
+            watched.last_number += 1;
+            call.number = NonZeroU64::new(watched.last_number);
+            watched.calls.insert(watched.last_number, call);
             watched.check_at = watched.check_at.or(now.checked_add(limit));
         }
         call
@@ -218,6 +226,7 @@ impl Gate {
         stalled: impl Fn() -> Stalled,
         now: Instant,
     ) -> Ticket {
+        call.has_delivered = true;
         // A slow call keeps its number: [`Gate::end`] knows it by a number that is not watched.
         if !self.end_watch(call, stalled, now) {
             call.number = None;
@@ -241,13 +250,27 @@ impl Gate {
     ) -> CallOutcome {
         let was_slow = self.end_watch(call, &stalled, now);
         let is_dropped = matches!(ending, Ending::Dropped);
-        let drop_limit = self
-            .settings
-            .drop_limit
-            .filter(|_| is_dropped && !call.permit.counts_only_in_totals());
-        if let Some(limit) = drop_limit.filter(|limit| call.age(now) >= Some(*limit)) {
-            let reason = format!("dropped after more than {limit:?} without a result");
+        if is_dropped && let Some(reason) = self.reason_of_drop(call, &stalled, now) {
             ending = Ending::Failure(Outcomes::failure(&reason, Some(class::TIMEOUT), None));
+        }
+        if matches!(ending, Ending::Success) {
+            self.time_success(call.age(now).unwrap_or_else(|| stalled().span), now);
+        }
+        let is_stopped = self
+            .view
+            .shedding_rejection
+            .as_ref()
+            .is_some_and(|advice| advice.is_down);
+        if call.is_probe() || is_stopped {
+            let is_unrun = matches!(ending, Ending::Unrun);
+            self.unrun_probes = if is_unrun {
+                self.unrun_probes % MAX_UNRUN_PROBES + 1
+            } else {
+                0
+            };
+            if self.unrun_probes == MAX_UNRUN_PROBES {
+                ending = Ending::Success;
+            }
         }
         if let Some((slot, took)) = call.slot.and_then(|slot| Some((slot, call.age(now)?))) {
             if let Slot::Own(period) = slot {
@@ -278,10 +301,10 @@ impl Gate {
             // Siblings may wait for this probe.
             self.effects.wakes = true;
             let end = match ending {
-                Ending::Success => ProbeEnd::Success,
+                Ending::Success | Ending::ClientError(_) => ProbeEnd::Success,
                 Ending::Failure(_) if is_dropped => ProbeEnd::CancelledAsFailure,
                 Ending::Failure(_) => ProbeEnd::Failure,
-                Ending::Ignored => ProbeEnd::Ignored,
+                Ending::Ignored | Ending::Unrun => ProbeEnd::Ignored,
                 Ending::Rejected => ProbeEnd::Rejected,
                 Ending::Dropped => ProbeEnd::Cancelled,
             };
@@ -289,6 +312,13 @@ impl Gate {
         }
         let (outcome, mut result) = match ending {
             Ending::Success => (CallOutcome::Success, Outcomes::from(Outcome::Success)),
+            Ending::ClientError(status) => {
+                let success = Outcomes {
+                    client_error: Some(status),
+                    ..Outcome::Success.into()
+                };
+                (CallOutcome::Success, success)
+            }
             // This probe was reported as failed when it became slow.
             Ending::Failure(_) | Ending::Dropped if was_slow && call.is_probe() => {
                 return CallOutcome::Failure;
@@ -309,7 +339,9 @@ impl Gate {
                     _ => (CallOutcome::Failure, failure),
                 }
             }
-            Ending::Ignored | Ending::Rejected | Ending::Dropped => return self.ignore(call, was_slow, now),
+            Ending::Ignored | Ending::Unrun | Ending::Rejected | Ending::Dropped => {
+                return self.ignore(call, was_slow, now);
+            }
         };
         if !(was_slow && call.is_probe()) {
             result.ends_slow_call = was_slow;
@@ -329,7 +361,7 @@ impl Gate {
     /// Stops watching a call, and returns whether it is slow. Counts that if the timer has not.
     fn end_watch(&mut self, call: Ticket, stalled: impl Fn() -> Stalled, now: Instant) -> bool {
         let Some(number) = call.number else { return false };
-        if self.watched_calls.calls.remove(&number).is_none() {
+        if self.watched_calls.calls.remove(&number.get()).is_none() {
             return true;
         }
         let age = call.age(now).unwrap_or_default();

@@ -266,8 +266,10 @@ impl Gate {
         if is_new_generation || view.state != Some(StateName::HalfOpen) {
             self.probes.end_unanswered();
         }
-        // The offline breaker stays for a hold, a suspension, and unanswered requests for permits.
-        if !self.stops_own_calls() && !self.probes.is_offline(now) {
+        // The offline breaker stays for a hold, a suspension, unanswered requests for permits, and
+        // a missing circuit.
+        let stays_missing = self.phase == Phase::NotRegistered && view.state.is_none();
+        if !self.stops_own_calls() && !self.probes.is_offline(now) && !stays_missing {
             self.offline.drop_breaker();
             self.obeyed_state = view.state;
         }

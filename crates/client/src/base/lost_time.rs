@@ -7,6 +7,9 @@ pub(crate) const MIN_LOST: Duration = Duration::from_millis(10);
 /// A stall of the process that is this long is a pause: its connections may have broken.
 pub(crate) const MIN_PAUSE: Duration = Duration::from_secs(3);
 
+/// The time between two ticks of the process, by which calls of the fast path are timed.
+pub(crate) const TICK: Duration = Duration::from_millis(100);
+
 /// The stalls of the process during a call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stalled {

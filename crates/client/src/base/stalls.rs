@@ -14,14 +14,14 @@ use parking_lot::Mutex;
 use tokio::runtime::{self, Handle};
 use tokio::sync::{Notify, watch};
 
-use crate::base::lost_time::{MIN_PAUSE, Stalled};
+use crate::base::lost_time::{MIN_PAUSE, Stalled, TICK};
 
 /// A tick that is this late shows a stall.
 const MIN_STALL: Duration = Duration::from_millis(250);
 /// The stalls that are remembered.
 const MAX_STALLS: usize = 128;
 
-static PROCESS: StallLog = StallLog::new(Duration::from_millis(100));
+static PROCESS: StallLog = StallLog::new(TICK);
 static FIRST_USE: LazyLock<Instant> = LazyLock::new(Instant::now);
 static LAST_TICK: CachePadded<AtomicU32> = CachePadded::new(AtomicU32::new(0));
 
@@ -33,7 +33,7 @@ pub(crate) struct Tick(pub(crate) u32);
 impl Tick {
     pub(crate) const BITS: u32 = 20;
     const MASK: u32 = (1 << Self::BITS) - 1;
-    const UNIT: Duration = Duration::from_millis(64);
+    pub(crate) const UNIT: Duration = Duration::from_millis(64);
 
     #[inline]
     pub(crate) fn last() -> Self {
@@ -44,6 +44,11 @@ impl Tick {
     fn units_until(now: Instant) -> u64 {
         let nanos = now.saturating_duration_since(*FIRST_USE).as_nanos() as u64;
         nanos / Self::UNIT.as_nanos() as u64 + 1
+    }
+
+    /// The units from `earlier` to this tick.
+    pub(crate) fn units_since(self, earlier: Self) -> u32 {
+        self.0.wrapping_sub(earlier.0) & Self::MASK
     }
 
     pub(crate) fn instant(self, now: Instant) -> Instant {
@@ -225,13 +230,13 @@ impl Stalls {
 
     /// How long the process has stalled between `start` and `now`.
     pub(crate) fn of_process(&self, start: Instant, now: Instant) -> Stalled {
-        let stalled = match self.started.get() {
-            Some((Some(_), _)) => PROCESS.between(start, now),
+        match self.started.get() {
+            Some((Some(_), _)) => Stalled {
+                span: now.saturating_duration_since(start),
+                ..PROCESS.between(start, now)
+            },
+            // Without ticks, `start` means nothing.
             _ => Stalled::default(),
-        };
-        Stalled {
-            span: now.saturating_duration_since(start),
-            ..stalled
         }
     }
 

@@ -143,9 +143,8 @@ impl Circuit {
     /// [acquire timeout](crate::ClientBuilder::acquire_timeout).
     ///
     /// # Errors
-    /// [`CallError::Rejected`], or [`CallError::Cluster`] with [`Error::NotFound`] if the circuit
-    /// is not registered and [`Error::InvalidArgument`] if its name is invalid. Never
-    /// [`CallError::Inner`].
+    /// [`CallError::Rejected`], or [`CallError::Cluster`] if the name is invalid or the program
+    /// has handles of too many circuits. Never [`CallError::Inner`].
     #[inline]
     pub fn try_acquire(&self) -> TryAcquire<'_> {
         TryAcquire {
@@ -210,9 +209,8 @@ impl Circuit {
     pub(crate) fn acquire_without_cluster(&self) -> Result<OwnedPermit, NotMade> {
         let cached = self.cached().map_err(CallError::Cluster)?;
         let inside = inside(cached);
-        let verdict = cached.decide(|gate, now| gate.decide_at_once(inside, now).ok_or(()));
-        let verdict =
-            verdict.map_err(|()| CallError::Cluster(crate::types::error::not_registered(cached.name())))?;
+        let Ok(verdict) =
+            cached.decide(|gate, now| Ok::<_, std::convert::Infallible>(gate.decide_at_once(inside, now)));
         Ok(OwnedPermit::new(cached.clone(), verdict?))
     }
 

@@ -7,8 +7,10 @@ use brama_core::report::meaning::{Facts, MAX_CODES, Meaning};
 use http::{HeaderMap, StatusCode};
 
 use crate::calls::layer::{Classify, HttpStatus, ending_by, forbidden_for_now, with_headers};
+use crate::calls::permit::OwnedPermit;
 use crate::client::circuit::Circuit;
 use crate::outcome::classified::Classified;
+use crate::outcome::ending::{CallOutcome, Ending};
 use crate::outcome::facts::is_known_code;
 use crate::outcome::failure::Failure;
 use crate::types::call_error::CallError;
@@ -69,6 +71,23 @@ impl HttpStatus {
             codes: facts.codes,
             ..failure
         })
+    }
+}
+
+/// The end of a call with this response.
+pub(crate) fn ending_of_response(status: StatusCode, headers: &HeaderMap, codes: &[String]) -> Ending {
+    match HttpStatus::failure_of(status, headers, codes) {
+        Some(failure) => Ending::Failure(failure),
+        None if status.is_client_error() => Ending::ClientError(status.as_u16()),
+        None => Ending::Success,
+    }
+}
+
+impl OwnedPermit {
+    /// Reports a call that has got an HTTP response, as [`HttpStatus::failure_of`] judges it. The
+    /// cluster also learns the status of a 4xx that is no failure. Returns how the call counts.
+    pub fn responded(mut self, status: StatusCode, headers: &HeaderMap, codes: &[String]) -> CallOutcome {
+        self.end(ending_of_response(status, headers, codes))
     }
 }
 

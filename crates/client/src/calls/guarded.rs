@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::calls::running::Running;
 use crate::calls::unseen;
 use crate::client::circuit::Circuit;
-use crate::outcome::classified::Classified;
+use crate::outcome::classified::{Classified, with_client_error};
 use crate::outcome::ending::Ending;
 use crate::types::call_error::CallError;
 use crate::types::error::Error;
@@ -19,6 +19,9 @@ impl Circuit {
     ///
     /// Errors such as `anyhow::Error` add their causes to their text; for others use
     /// [`Classified::from_result`].
+    ///
+    /// It cannot see the status of a returned HTTP response, because `T` can be any type. Use
+    /// `#[circuit_breaker]` or the classifier `HttpStatus` for that.
     ///
     /// # Errors
     /// [`CallError::Inner`] if the call was made and failed. After every other error it was not
@@ -39,8 +42,8 @@ impl Circuit {
     /// - A call that panics or is dropped before it has a result counts as ignored. If it was a
     ///   probe, the next caller can get its slot at once, and need not wait for the policy's
     ///   `probe_timeout`.
-    /// - So a timeout belongs inside of the call: see [`Circuit::call_within`]. For timeouts
-    ///   outside there is [`ClientBuilder::drop_limit`](crate::ClientBuilder::drop_limit).
+    /// - A call that is dropped long after calls normally end, while none succeeds, is a timeout:
+    ///   see [`ClientBuilder::drop_limit`](crate::ClientBuilder::drop_limit).
     /// - A timeout counts as ignored if the call has lost over a tenth of its time by a wait for
     ///   the cluster, or over half of it by that and by stalls of the process or of its runtime.
     /// - A guarded call inside a probe of the same circuit, in the same task, needs no permit. Its
@@ -56,8 +59,10 @@ impl Circuit {
         work: impl Future<Output = Result<T, E>>,
         classify: impl FnOnce(&Result<T, E>) -> Classified,
     ) -> Result<T, CallError<E>> {
-        self.call_and_complete(None, work, |result| classify(result).ending_of(result))
-            .await
+        self.call_and_complete(None, work, |result| {
+            with_client_error(|| classify(result).ending_of(result))
+        })
+        .await
     }
 
     /// `limit`: the time after which `work` ends itself, if the client knows it.
@@ -70,8 +75,8 @@ impl Circuit {
         let guarded = async {
             let mut permit = self.try_acquire_within(limit).await.map_err(CallError::widen)?;
             let result = Running::new(&mut permit).run(pin!(work)).await;
-            unseen::check::<T>(&mut permit);
-            permit.end(ending(&result));
+            let ending = unseen::check::<T>(&mut permit, ending(&result));
+            permit.end(ending);
             result.map_err(CallError::Inner)
         };
         #[cfg(feature = "spans")]
@@ -89,7 +94,8 @@ impl Circuit {
     /// [`Error::InvalidArgument`] if the name is invalid, [`Error::LimitReached`] if the program
     /// has handles of too many circuits.
     pub fn set_drop_limit(&self, limit: Option<Duration>) -> Result<(), Error> {
-        self.cached()?.change(|gate, _| gate.settings.drop_limit = limit);
+        self.cached()?
+            .change(|gate, _| gate.settings.drop_limit = limit.or(Some(Duration::MAX)));
         Ok(())
     }
 }

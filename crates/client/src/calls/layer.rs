@@ -22,8 +22,9 @@ use tower_service::Service;
 use crate::calls::admission::Decision;
 use crate::calls::permit::OwnedPermit;
 use crate::calls::running::Running;
+use crate::calls::unseen;
 use crate::client::circuit::Circuit;
-use crate::outcome::classified::Classified;
+use crate::outcome::classified::{Classified, with_client_error};
 use crate::outcome::ending::Ending;
 use crate::outcome::failure::Failure;
 use crate::outcome::origin::Origin;
@@ -53,6 +54,11 @@ pub trait Classify<R, E> {
 /// The end of a call with this result.
 #[inline]
 pub(crate) fn ending_by<R, E>(classifier: &impl Classify<R, E>, result: &Result<R, E>) -> Ending {
+    with_client_error(|| classified_by(classifier, result))
+}
+
+#[inline]
+fn classified_by<R, E>(classifier: &impl Classify<R, E>, result: &Result<R, E>) -> Ending {
     let classified = match classifier.classify(result.as_ref()) {
         // The `LoadShed` of tower has refused the call in this process.
         Classified::Failure(text) if result.is_err() && text == "service overloaded" => Classified::Ignore,
@@ -81,6 +87,9 @@ pub struct ErrorIsFailure;
 /// status, the dependency works. The class of a failure is the number of the status, and its header
 /// `Retry-After` applies if the policy has `honor_retry_after`. For an adaptive circuit, a 403 with
 /// that header is a failure too.
+///
+/// The cluster learns the status of any other 4xx. It is a failure only if the policy has a number
+/// for its class, such as `401 = 3`.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct HttpStatus;
 
@@ -174,7 +183,7 @@ impl HttpStatus {
         if status.is_server_error() || status == http::StatusCode::TOO_MANY_REQUESTS {
             Classified::Failure(status.to_string())
         } else {
-            Classified::Success
+            Classified::answered(status)
         }
     }
 }
@@ -429,7 +438,9 @@ where
                 }
                 StateProject::Calling { running, call } => {
                     let result = ready!(running.poll(|| call.poll(context)));
-                    running.permit.end(ending_by(this.classify, &result));
+                    let ending = ending_by(this.classify, &result);
+                    let ending = unseen::check::<S::Response>(&mut running.permit, ending);
+                    running.permit.end(ending);
                     return Poll::Ready(result.map_err(CallError::Inner));
                 }
             };

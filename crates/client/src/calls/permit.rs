@@ -7,7 +7,7 @@ use brama_core::CircuitName;
 
 use crate::calls::running::{self, Admitted};
 use crate::outcome::classified::Classified;
-use crate::outcome::ending::Ending;
+use crate::outcome::ending::{CallOutcome, Ending};
 use crate::outcome::failure::Failure;
 use crate::session::cache::CachedCircuit;
 use crate::session::cache::fast_path::CallKey;
@@ -16,8 +16,8 @@ use crate::session::cache::fast_path::CallKey;
 ///
 /// Report the outcome with [`success`](Permit::success), [`failure`](Permit::failure) or
 /// [`ignore`](Permit::ignore). A permit that is dropped without it, because of a panic or a
-/// cancelled future, counts as ignored, or as a failure after the
-/// [`drop_limit`](crate::ClientBuilder::drop_limit). If it was a probe, the next caller can get its
+/// cancelled future, counts as ignored, unless it was
+/// [dropped late](crate::ClientBuilder::drop_limit). If it was a probe, the next caller can get its
 /// slot at once.
 ///
 /// The outcome belongs to the generation in which the call was admitted, so a late result does not
@@ -140,14 +140,17 @@ impl OwnedPermit {
         self.end(Ending::Success);
     }
 
-    /// Does nothing if the call has ended.
+    /// Returns how the call counts. Does nothing if it has ended.
     #[inline]
-    pub(crate) fn end(&mut self, ending: Ending) {
-        let Some(key) = self.key.take() else { return };
+    pub(crate) fn end(&mut self, ending: Ending) -> CallOutcome {
+        let Some(key) = self.key.take() else {
+            return CallOutcome::Ignored;
+        };
         // A closed circuit stores nothing for this permit.
-        if !(matches!(ending, Ending::Success) && self.cached.count_success(key)) {
-            running::end(&self.cached, key, ending);
+        if matches!(ending, Ending::Success) && self.cached.count_success(key) {
+            return CallOutcome::Success;
         }
+        running::end(&self.cached, key, ending)
     }
 
     /// As [`Permit::failure`].
@@ -174,9 +177,9 @@ impl OwnedPermit {
     ///
     /// The time until now is the call's latency. Afterwards the call cannot become slow, and an
     /// adaptive circuit no longer counts it as running. Its outcome counts as usual, when it is
-    /// reported. A second use changes nothing.
+    /// reported. Dropping it is a timeout only by a `drop_limit`. A second use changes nothing.
     pub fn stop_timing(&mut self) {
-        if let Some(key) = self.key {
+        if let Some(key) = &mut self.key {
             self.cached.stop_timing(key);
         }
     }

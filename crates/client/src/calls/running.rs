@@ -41,8 +41,9 @@ pub(crate) fn inside(cached: &CachedCircuit) -> Inside {
 
 /// Ends a call, and counts its failure for the calls around it.
 #[cold]
-pub(super) fn end(cached: &CachedCircuit, key: CallKey, ending: Ending) {
-    if cached.end(key, ending) == CallOutcome::Failure {
+pub(super) fn end(cached: &CachedCircuit, key: CallKey, ending: Ending) -> CallOutcome {
+    let outcome = cached.end(key, ending);
+    if outcome == CallOutcome::Failure {
         let _ = OUTER_CALLS.try_with(|calls| {
             for call in calls
                 .borrow_mut()
@@ -53,6 +54,7 @@ pub(super) fn end(cached: &CachedCircuit, key: CallKey, ending: Ending) {
             }
         });
     }
+    outcome
 }
 
 fn address(cached: &CachedCircuit) -> usize {

@@ -14,8 +14,8 @@ use crate::session::cache::CachedCircuit;
 use crate::session::cache::fast_path::CallKey;
 use crate::session::requester::permits::{Answer, send_acquire, why_unanswered};
 use crate::session::requester::registration::register_again;
-use crate::types::call_error::{CallError, NotMade, Rejection};
-use crate::types::error::{Error, not_registered};
+use crate::types::call_error::{NotMade, Rejection};
+use crate::types::error::Error;
 
 /// The verdict about a call, or what it does next.
 type Step = Result<Result<CallKey, Rejection>, Next>;
@@ -39,7 +39,6 @@ pub(super) async fn ask_cluster(
         match step.unwrap_or_else(poll) {
             Ok(verdict) => return Ok(verdict?),
             Err(Next::Decided(_)) => unreachable!("`decided` makes it a verdict"),
-            Err(Next::NotRegistered) => return Err(CallError::Cluster(not_registered(cached.name()))),
             // The call waits for a probe of the offline breaker.
             Err(Next::Wait(until)) if is_down => _ = tokio::time::timeout_at(until.into(), changed).await,
             Err(Next::Wait(until)) => _ = unless_down(client, Some(until), changed).await,
@@ -54,7 +53,7 @@ pub(super) async fn ask_cluster(
                 };
                 let mut sent = request.send(client.clone(), permit, deadline).boxed();
                 answered = Some(match unless_down(client, until, &mut sent).await {
-                    Some((request, answer)) => request.finish(answer, &mut wait)?,
+                    Some((request, answer)) => request.finish(answer, &mut wait),
                     None => {
                         // A circuit has at most as many requests in progress as it has permits.
                         tokio::spawn(sent.map(|(request, answer)| request.finish_late(answer)));
@@ -134,21 +133,18 @@ impl PermitRequest {
         (self, answer)
     }
 
-    fn finish(mut self, answer: Answer, wait: &mut Wait) -> Result<Step, NotMade> {
+    fn finish(mut self, answer: Answer, wait: &mut Wait) -> Step {
         self.permit = None;
         let cached = &*self.cached;
-        Ok(match answer.map_err(|failed| failed.error) {
+        match answer.map_err(|failed| failed.error) {
             Ok((admission, pause)) => {
                 cached.decide(|gate, now| decided(gate.on_permit(admission, pause, wait, now)))
             }
             // The cluster was replaced, or somebody has unregistered the circuit. The client will
             // know soon.
-            Err(Error::NotFound { .. }) if cached.read(|gate| gate.registration.get().is_some()) => {
-                cached.decide(|gate, now| Ok(gate.decide_offline(wait, now)))
-            }
-            Err(error @ Error::NotFound { .. }) => return Err(CallError::Cluster(error)),
+            Err(Error::NotFound { .. }) => cached.decide(|gate, now| Ok(gate.decide_offline(wait, now))),
             Err(_) => give_up(cached),
-        })
+        }
     }
 
     /// The call has stopped waiting.

@@ -62,8 +62,8 @@ impl Circuit {
     /// The limit begins with the admission. Before it, the call waits for the cluster for at most a
     /// tenth of the limit, or for a quarter if it needs a permit.
     ///
-    /// A timeout around [`Circuit::call`] does not have this effect: the circuit only notices that
-    /// the call was dropped, which may be the caller's decision. See
+    /// With a timeout around [`Circuit::call`], the circuit only notices that the call was dropped,
+    /// which may be the caller's decision. See
     /// [`ClientBuilder::drop_limit`](crate::ClientBuilder::drop_limit).
     ///
     /// If the call returns `anyhow::Error` or `Box<dyn Error>`, `?` needs

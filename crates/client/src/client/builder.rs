@@ -138,13 +138,12 @@ impl ClientBuilder {
         self
     }
 
-    /// A guarded call that is dropped after this time counts as a failure. Without this setting,
-    /// and before this time, it counts as ignored.
+    /// A guarded call that is dropped after this time counts as a timeout, and before it as
+    /// ignored. A call is dropped by a timeout around it, or by a server whose caller has left.
     ///
-    /// A call is dropped when somebody outside of it does not wait any longer: a timeout around
-    /// [`Circuit::call`](crate::Circuit::call) or around a tower layer, or a server whose caller
-    /// has disconnected. If only they end the calls of a dependency that hangs, its circuit opens
-    /// only with this setting. Choose a time within which a healthy dependency responds.
+    /// Without this setting, a dropped call is a timeout if it has run for over 250 ms while no
+    /// call has succeeded. It must also have run for over twice the longest recent success, or as
+    /// long as an earlier dropped call. Calls that are dropped together count once.
     ///
     /// [`Circuit::set_drop_limit`](crate::Circuit::set_drop_limit) sets it for one circuit. Calls
     /// of circuits with this setting take a little longer, because they read a clock.
@@ -175,8 +174,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Whether to warn once of each type of stream that a guarded call returns. Such a call counts
-    /// as a success, however the stream ends. Default: `BRAMA_WARN_UNSEEN`, or true.
+    /// Whether to warn once of each type of stream or lazy query that a guarded call returns. The
+    /// client does not see how they end. Default: `BRAMA_WARN_UNSEEN`, or true.
     pub fn warn_unseen(mut self, warns: bool) -> Self {
         self.warn_unseen = Some(warns);
         self
@@ -324,6 +323,7 @@ impl ClientBuilder {
             ignores_deadlines: self.ignores_deadlines,
             is_standalone: self.is_standalone(),
         };
+        state.has_service = self.actor.is_some();
         state.caller = caller::this_program();
         state.caller.actor = self.actor.clone().or(state.caller.actor);
         state.caller.origin = self.origin.clone().or(state.caller.origin);

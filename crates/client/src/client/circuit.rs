@@ -15,6 +15,7 @@ use brama_proto::convert::escaped;
 use brama_proto::v1;
 use tokio::time::Instant;
 
+use crate::admission::Follows;
 use crate::base::wire::from_proto;
 use crate::client::{Client, standalone};
 use crate::outcome::{class, secrets};
@@ -37,7 +38,8 @@ pub struct Circuit {
     /// Set at the first decision.
     cached: OnceLock<Handle>,
     _declaration: Option<Declaration>,
-    follows_deployment: bool,
+    /// `None`: the program has not said it.
+    follows_deployment: Option<bool>,
 }
 
 impl Circuit {
@@ -47,7 +49,7 @@ impl Circuit {
             client,
             name,
             cached: OnceLock::new(),
-            follows_deployment: false,
+            follows_deployment: None,
         }
     }
 
@@ -59,7 +61,7 @@ impl Circuit {
             name: cached.name().clone(),
             cached: OnceLock::from(Handle::new(cached)),
             _declaration: None,
-            follows_deployment: false,
+            follows_deployment: None,
         }
     }
 
@@ -85,10 +87,23 @@ impl Circuit {
     /// The newest process of the [service](crate::ClientBuilder::actor) wins, and only its first
     /// registration counts. State and metadata stay, and so do the values of files and operators.
     /// The log says once why a policy does not apply. Needs feature level 8 of the cluster.
+    ///
+    /// From feature level 14, that is the default if the program has stated its service. Without
+    /// this method, the service takes over a circuit only if no other service calls it.
     #[must_use]
     pub fn follow_deployment(&self) -> Self {
         Self {
-            follows_deployment: true,
+            follows_deployment: Some(true),
+            ..self.clone()
+        }
+    }
+
+    /// Returns this circuit with a policy that does not follow the deployment:
+    /// [`Circuit::register`] leaves an existing circuit as it is.
+    #[must_use]
+    pub fn keep_policy(&self) -> Self {
+        Self {
+            follows_deployment: Some(false),
             ..self.clone()
         }
     }
@@ -179,8 +194,9 @@ impl Circuit {
         }
     }
 
-    /// Registers the circuit with this policy. An existing circuit stays as it is, so every replica
-    /// can do this when it starts. With [`Circuit::follow_deployment`] it gets this policy.
+    /// Registers the circuit with this policy. Every replica can do this when it starts. An
+    /// existing circuit gets the policy if that [follows the deployment](Self::follow_deployment).
+    /// A circuit without a policy needs no registration: its first call creates it.
     ///
     /// # Errors
     /// [`Error::InvalidArgument`], [`Error::LimitReached`], or the cluster did not respond. In the
@@ -220,7 +236,7 @@ impl Circuit {
     async fn try_register(&self, register: Register) -> Result<Registered, Error> {
         register.policy.validate()?;
         register.metadata.validate()?;
-        if self.follows_deployment && register.if_exists != IfExists::Keep {
+        if self.follows_deployment == Some(true) && register.if_exists != IfExists::Keep {
             return Err(Error::InvalidArgument {
                 field: "if_exists".into(),
                 message: "a policy that follows the deployment needs `IfExists::Keep`".into(),
@@ -230,7 +246,11 @@ impl Circuit {
         if self.client.pool().is_standalone() {
             return standalone::register(cached, register);
         }
-        let pending = PendingRegistration::begin(cached, register.clone(), self.follows_deployment);
+        let follows = match register.if_exists {
+            IfExists::Keep => self.client.state().follows(self.follows_deployment),
+            _ => Follows::No,
+        };
+        let pending = PendingRegistration::begin(cached, register.clone(), follows);
         let deadline = Instant::now() + self.client.timeout();
         let mut registered = match send_register(self.client.pool(), cached, &register, deadline).await {
             Ok(registered) => registered,

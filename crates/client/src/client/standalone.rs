@@ -4,6 +4,7 @@ use brama_core::command::query::CircuitStatus;
 use brama_core::policy::Policy;
 use brama_proto::convert::escaped;
 
+use crate::admission::Follows;
 use crate::session::cache::CachedCircuit;
 use crate::session::requester::registration::PendingRegistration;
 use crate::types::error::{Error, not_registered};
@@ -41,8 +42,8 @@ pub(crate) fn warn_of_ignored(circuit: &CachedCircuit, policy: &Policy) {
 pub(crate) fn register(circuit: &CachedCircuit, register: Register) -> Result<Registered, Error> {
     circuit.change(|gate, now| gate.check_local_policy(&register.policy, now))?;
     warn_of_ignored(circuit, &register.policy);
-    let created = circuit.read(|gate| gate.registration.get().is_none());
-    PendingRegistration::begin(circuit, register, false).confirm();
+    let created = circuit.read(|gate| !gate.registration.is_set());
+    PendingRegistration::begin(circuit, register, Follows::No).confirm();
     Ok(Registered {
         circuit: status(circuit)?,
         created,

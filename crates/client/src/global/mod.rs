@@ -1,6 +1,7 @@
 //! The client of the process, which functions behind `#[circuit_breaker]` use.
 
 mod refusal;
+pub(crate) mod returned;
 #[cfg(feature = "testing")]
 pub(crate) mod scope;
 
@@ -13,7 +14,7 @@ use arc_swap::{ArcSwapOption, Guard};
 use brama_core::policy::Policy;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-use crate::admission::Registration;
+use crate::admission::{Follows, Registration};
 use crate::base::clock;
 use crate::blocking;
 use crate::calls::admission::Decision;
@@ -93,7 +94,7 @@ fn current() -> Guard<Option<Arc<Installed>>> {
 }
 
 /// The code of `#[circuit_breaker]` calls this before the body of an async function. `limit`: its
-/// `timeout`.
+/// `timeout`. `follows_deployment`: `None` if it has only a policy.
 ///
 /// # Errors
 /// As [`Circuit::try_acquire`], and [`Error::NoClient`].
@@ -102,7 +103,7 @@ pub async fn acquire(
     scope: Option<&str>,
     identifier: &str,
     policy: impl FnOnce() -> Option<Policy>,
-    follows_deployment: bool,
+    follows_deployment: Option<bool>,
     limit: Option<Duration>,
 ) -> Result<OwnedPermit, Refusal> {
     match acquire_if_closed(client, scope, identifier, policy, follows_deployment)? {
@@ -124,7 +125,7 @@ pub fn acquire_blocking(
     scope: Option<&str>,
     identifier: &str,
     policy: impl FnOnce() -> Option<Policy>,
-    follows_deployment: bool,
+    follows_deployment: Option<bool>,
 ) -> Result<OwnedPermit, Refusal> {
     match acquire_if_closed(client, scope, identifier, policy, follows_deployment)? {
         Acquired::Permit(permit) => Ok(permit),
@@ -207,11 +208,14 @@ impl ErrorOutcome for Failure {
 pub fn complete<T, E, O: ErrorOutcome>(
     mut permit: OwnedPermit,
     result: &Result<T, E>,
+    on_value: impl FnOnce(&T) -> Ending,
     on_error: impl FnOnce(&E) -> O,
 ) {
-    crate::calls::unseen::check::<T>(&mut permit);
     match result {
-        Ok(_) => permit.success(),
+        Ok(value) => {
+            let ending = crate::calls::unseen::check::<T>(&mut permit, on_value(value));
+            permit.end(ending);
+        }
         Err(error) => on_error(error).complete(permit, result),
     }
 }
@@ -228,7 +232,7 @@ fn acquire_if_closed(
     scope: Option<&str>,
     identifier: &str,
     policy: impl FnOnce() -> Option<Policy>,
-    follows_deployment: bool,
+    follows_deployment: Option<bool>,
 ) -> Result<Acquired, NotMade> {
     let installed;
     let client = match client {
@@ -243,7 +247,8 @@ fn acquire_if_closed(
     };
     let key = Key { scope, identifier };
     let cached = client.cached_key(key).map_err(CallError::Cluster)?;
-    let must_follow = follows_deployment && !cached.has_offer_to_follow.load(Ordering::Relaxed);
+    let follows = client.state().follows(follows_deployment);
+    let must_follow = follows != Follows::No && !cached.has_offer_to_follow.load(Ordering::Relaxed);
     if !must_follow && let Some(key) = cached.admit_if_closed() {
         return Ok(Acquired::Permit(OwnedPermit::new(cached, key)));
     }
@@ -252,7 +257,7 @@ fn acquire_if_closed(
         let is_due = must_follow || !(gate.registration.is_set() || gate.allows_all());
         let policy = is_due.then(policy)?;
         let offer = |registration: &mut Registration| match must_follow {
-            true => registration.offer_to_follow(policy.clone()),
+            true => registration.offer_to_follow(policy.clone(), follows),
             false => registration.offer(policy.clone()),
         };
         gate.change_registration(offer, now);

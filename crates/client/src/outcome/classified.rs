@@ -1,5 +1,6 @@
 //! What the result of a call means for its circuit.
 
+use std::cell::Cell;
 use std::error::Error;
 use std::fmt::Display;
 
@@ -8,6 +9,22 @@ use crate::outcome::ending::Ending;
 use crate::outcome::failure::Failure;
 use crate::outcome::origin::{Fingerprint, Origin};
 use crate::outcome::{facts, reason, url_secrets};
+
+thread_local! {
+    /// The 4xx that a classifier has just taken for a success. [`Classified`] has no room for it.
+    static CLIENT_ERROR: Cell<Option<u16>> = const { Cell::new(None) };
+}
+
+/// Runs a classifier. A success keeps the 4xx that it stands for.
+#[inline]
+pub(crate) fn with_client_error(classify: impl FnOnce() -> Ending) -> Ending {
+    CLIENT_ERROR.set(None);
+    let ending = classify();
+    match CLIENT_ERROR.get() {
+        Some(status) if matches!(ending, Ending::Success) => Ending::ClientError(status),
+        _ => ending,
+    }
+}
 
 /// What the result of a call means for its circuit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,6 +76,13 @@ impl Classified {
             Ok(_) => Self::Success,
             Err(error) => Self::of_text(&error),
         }
+    }
+
+    /// The success that a response with this status is.
+    #[cfg(feature = "tower")]
+    pub(crate) fn answered(status: http::StatusCode) -> Self {
+        CLIENT_ERROR.set(status.is_client_error().then_some(status.as_u16()));
+        Self::Success
     }
 
     /// As [`Classified::from_error`], for an error that has only a text.

@@ -7,6 +7,10 @@ use crate::outcome::failure::Failure;
 pub enum Ending<F = Failure> {
     /// The dependency works.
     Success,
+    /// It has answered with this status from 400 to 499, which shows only that it is reachable.
+    ClientError(u16),
+    /// The call has returned a query that has not run.
+    Unrun,
     /// The dependency does not work.
     Failure(F),
     /// The call says nothing about the dependency.
@@ -21,6 +25,8 @@ impl<F> Ending<F> {
     pub(crate) fn map<G>(self, describe: impl FnOnce(F) -> G) -> Ending<G> {
         match self {
             Self::Success => Ending::Success,
+            Self::ClientError(status) => Ending::ClientError(status),
+            Self::Unrun => Ending::Unrun,
             Self::Failure(failure) => Ending::Failure(describe(failure)),
             Self::Ignored => Ending::Ignored,
             Self::Rejected => Ending::Rejected,

@@ -314,7 +314,7 @@ fn add_code(word: &str, facts: &mut Facts) {
 
 /// The start of an error's `Debug`. The formatting ends there, because an error can have a whole
 /// response.
-pub(super) fn debug_text<E: Debug + ?Sized>(error: &E, max_bytes: usize) -> String {
+pub(crate) fn debug_text<E: Debug + ?Sized>(error: &E, max_bytes: usize) -> String {
     let mut bounded = BoundedText {
         text: String::new(),
         max_bytes,

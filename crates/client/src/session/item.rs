@@ -125,6 +125,7 @@ impl Item {
                 .map(|group| 96 + facts_bytes(&group.shared))
                 .sum::<usize>()
                 + bytes(&details.classes, &details.order)
+                + 24 * details.client_errors.iter().count()
                 + results.map_or(0, |results| 64 + bytes(&results.classes, &results.order))
         });
         200 + name + metadata + details + item.reason.as_ref().map_or(0, |reason| reason.len())

@@ -67,11 +67,14 @@ async fn a_circuit_opens_recovers_obeys_a_mode_and_is_unregistered() {
     let other = cluster.client().unwrap().circuit("a");
     assert!(other.unregister(None).await.unwrap());
     cluster.settle().await;
-    let result = circuit.try_acquire().await;
+    fail(&circuit).await;
+    fail(&circuit).await;
+    cluster.settle().await;
     assert!(
-        matches!(result, Err(CallError::Cluster(Error::NotFound { .. }))),
-        "{result:?}"
+        circuit.try_acquire().await.is_err(),
+        "the offline breaker has the declared policy"
     );
+    assert!(matches!(circuit.status().await, Err(Error::NotFound { .. })));
 }
 
 #[tokio::test(start_paused = true)]

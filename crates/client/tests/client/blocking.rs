@@ -174,14 +174,12 @@ fn functions_that_are_not_async_use_the_installed_client() {
         operator.circuit("bank").unregister(None).await.unwrap();
         cluster.fake.settle().await;
     });
-    wait_until("the circuit is not registered", || {
-        matches!(
-            Bank { works: true }.balance(7),
-            Err(Failed::NotMade(CallError::Cluster(
-                brama_client::Error::NotFound { .. }
-            )))
-        )
-    });
+    assert_eq!(Bank { works: true }.balance(7).unwrap(), 70);
+    let status = client.circuit("bank").status();
+    assert!(
+        matches!(status, Err(brama_client::Error::NotFound { .. })),
+        "{status:?}"
+    );
     // The installed client would go on connecting to a port that another test can get.
     brama_client::install(Client::builder().standalone(true).connect_lazy().unwrap());
 }

@@ -236,11 +236,11 @@ async fn defect_27_calls_have_a_scope_and_report_every_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn calls_of_unknown_or_invalid_circuits_are_not_made() {
+async fn calls_of_invalid_circuits_are_not_made() {
     let cluster = Cluster::start().await;
     let client = cluster.client(0);
     let made = AtomicU32::new(0);
-    for name in ["nobody", "", "a\nb"] {
+    for name in ["", "a\nb"] {
         let work = async {
             made.fetch_add(1, Ordering::SeqCst);
             works().await
@@ -249,12 +249,8 @@ async fn calls_of_unknown_or_invalid_circuits_are_not_made() {
         let CallError::Cluster(error) = error else {
             panic!("{error:?}")
         };
-        let expected = match name {
-            "nobody" => matches!(error, brama_client::Error::NotFound { .. }),
-            _ => {
-                matches!(&error, brama_client::Error::InvalidArgument { field, .. } if field == "identifier")
-            }
-        };
+        let expected =
+            matches!(&error, brama_client::Error::InvalidArgument { field, .. } if field == "identifier");
         assert!(expected, "{name:?}: {error:?}");
     }
     assert_eq!(made.load(Ordering::SeqCst), 0);

@@ -71,3 +71,37 @@ async fn each_client_of_a_fake_cluster_is_a_deployment() {
     let refused = new.register_with(Register::default()).await.unwrap_err();
     assert!(matches!(refused, Error::InvalidArgument { .. }), "{refused}");
 }
+
+#[circuit_breaker("pay", client = client, policy = Policy::new().max_attempts(9))]
+async fn with_policy(client: &Client) -> Result<(), NotMade> {
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_policy_of_a_stated_service_follows_unless_the_program_keeps_it() {
+    let cluster = FakeCluster::start().await.unwrap();
+    let process_of = |service: &str| cluster.client_with(Client::builder().actor(service)).unwrap();
+    let attempts = |number| Policy::new().max_attempts(number);
+    let circuit = process_of("shop").circuit("pay");
+    circuit.register(attempts(3)).await.unwrap();
+    for (process, number, expected) in [
+        (process_of("shop").circuit("pay"), 7, 7),
+        (process_of("shop").circuit("pay").keep_policy(), 4, 7),
+        (process_of("billing").circuit("pay"), 4, 7),
+        (cluster.client().unwrap().circuit("pay"), 4, 7),
+    ] {
+        process.register(attempts(number)).await.unwrap();
+        assert_eq!(max_attempts(&circuit).await, expected);
+    }
+    let client = process_of("shop");
+    without_policy(&client).await.unwrap();
+    cluster.settle().await;
+    assert_eq!(max_attempts(&circuit).await, 7);
+    with_policy(&client).await.unwrap();
+    within("the new policy", async {
+        while max_attempts(&circuit).await != 9 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
+}

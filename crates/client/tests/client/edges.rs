@@ -132,10 +132,7 @@ async fn a_later_registration_does_what_its_option_says() {
     let again = new.register_with(register(IfExists::Refuse)).await;
     assert!(matches!(again, Err(Error::AlreadyRegistered { .. })), "{again:?}");
     cluster.settle().await;
-    assert!(matches!(
-        fail(&unwanted).await,
-        Err(CallError::Cluster(Error::NotFound { .. }))
-    ));
+    assert!(matches!(fail(&unwanted).await, Err(CallError::Inner(_))));
     assert_eq!(max_attempts("unwanted"), None);
 }
 
@@ -507,17 +504,14 @@ fn a_client_can_be_created_and_used_before_the_runtime() {
         .unwrap();
     runtime.block_on(async {
         let began = Instant::now();
-        let not_found = client.try_acquire_named("payment_api").await.unwrap_err();
-        assert!(
-            matches!(not_found, CallError::Cluster(Error::NotFound { .. })),
-            "{not_found:?}"
-        );
+        let permit = client.try_acquire_named("payment_api").await.unwrap();
+        assert!(cluster.status(permit.circuit()).is_ok());
         assert!(began.elapsed() < Duration::from_secs(30));
     });
 }
 
 /// Registers a circuit, and removes it in another way while the client is disconnected. Returns
-/// whether the client makes the next call.
+/// whether the next call registers it again.
 async fn is_registered_again(remove: impl AsyncFnOnce(&FakeCluster, &Circuit)) -> bool {
     let cluster = FakeCluster::start().await.unwrap();
     let link = Link::to(cluster.address().parse().unwrap());
@@ -546,16 +540,8 @@ async fn is_registered_again(remove: impl AsyncFnOnce(&FakeCluster, &Circuit)) -
         client.health().mode == Mode::Connected
     })
     .await;
-    let is_made = match circuit.try_acquire().await {
-        Ok(permit) => {
-            permit.success();
-            true
-        }
-        Err(CallError::Cluster(Error::NotFound { .. })) => false,
-        Err(error) => panic!("{error:?}"),
-    };
-    assert_eq!(cluster.status(circuit.name()).is_ok(), is_made);
-    is_made
+    circuit.try_acquire().await.unwrap().success();
+    cluster.status(circuit.name()).is_ok()
 }
 
 #[tokio::test]
@@ -607,11 +593,9 @@ async fn real_nodes_say_why_a_circuit_is_gone() {
         client.health().mode == Mode::Connected
     })
     .await;
-    let error = circuit.try_acquire().await.unwrap_err();
-    assert!(
-        matches!(error, CallError::Cluster(Error::NotFound { .. })),
-        "{error:?}"
-    );
+    circuit.try_acquire().await.unwrap().success();
+    let status = circuit.status().await;
+    assert!(matches!(status, Err(Error::NotFound { .. })), "{status:?}");
     other.try_acquire().await.unwrap().success();
     cluster.stop().await;
 }

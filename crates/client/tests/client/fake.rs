@@ -78,13 +78,13 @@ async fn a_client_registers_its_circuit_again_after_a_cleanup() {
     // The circuit is idle for two days.
     cluster.advance(Duration::from_secs(2 * 24 * 3600)).await;
     assert_eq!(mine.known_state(), None);
-    assert!(matches!(theirs.try_acquire().await, Err(CallError::Cluster(_))));
     mine.try_acquire().await.unwrap().success();
     assert_eq!(cluster.status(mine.name()).unwrap().policy.max_attempts, 3);
     // A circuit that somebody unregisters is not registered again.
     theirs.unregister(None).await.unwrap();
     cluster.settle().await;
-    assert!(matches!(mine.try_acquire().await, Err(CallError::Cluster(_))));
+    mine.try_acquire().await.unwrap().success();
+    assert!(cluster.status(mine.name()).is_err());
 }
 
 #[tokio::test(start_paused = true)]

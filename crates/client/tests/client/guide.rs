@@ -63,7 +63,7 @@ async fn payments_stop_while_the_bank_is_down() {
 
 async fn register(payments: &Circuit) -> Result<bool, Error> {
     let policy = Policy::new().adaptive(true);
-    let registered = payments.follow_deployment().register(policy).await?;
+    let registered = payments.register(policy).await?;
     Ok(registered.created)
 }
 

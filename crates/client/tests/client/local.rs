@@ -181,13 +181,8 @@ async fn circuits_are_up_to_date_from_their_first_use() {
     // The state of each new circuit is known at its first call, also if it is not registered.
     for n in 0..20 {
         let (mine, theirs) = (client.circuit(format!("c{n}")), admin.circuit(format!("c{n}")));
-        let error = mine.try_acquire().await.unwrap_err();
-        assert!(
-            matches!(error, CallError::Cluster(Error::NotFound { .. })),
-            "{error:?}"
-        );
-        theirs.register(fragile(Duration::from_secs(60))).await.unwrap();
-        wait_for_state(&mine, StateName::Closed).await;
+        mine.try_acquire().await.unwrap().success();
+        assert_eq!(mine.known_state(), Some(StateName::Closed));
         theirs.open(Some(Expiry::Never), Some("by hand")).await.unwrap();
         wait_for_state(&mine, StateName::Open).await;
         let CallError::Rejected {
@@ -206,12 +201,10 @@ async fn circuits_are_up_to_date_from_their_first_use() {
         }
     })
     .await;
-    let error = client.try_acquire_named("c19").await.unwrap_err();
-    assert!(
-        matches!(error, CallError::Cluster(Error::NotFound { .. })),
-        "{error:?}"
-    );
-    assert!(client.try_acquire_scoped("scope", "first").await.is_err());
+    client.try_acquire_named("c19").await.unwrap().success();
+    assert!(matches!(last.status().await, Err(Error::NotFound { .. })));
+    let scoped = client.try_acquire_scoped("scope", "first").await;
+    scoped.unwrap().success();
     client.try_acquire_named("first").await.unwrap().success();
     assert_eq!(client.health().mode, Mode::Connected);
     report_all(&client).await;

@@ -7,6 +7,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod abandoned;
 mod adaptive;
 mod allocations;
 mod blame;
@@ -35,6 +36,7 @@ mod rates;
 mod ready;
 mod reasons;
 mod recovery;
+mod responses;
 mod rules;
 mod short_periods;
 mod support;

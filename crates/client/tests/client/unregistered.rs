@@ -141,3 +141,24 @@ async fn calls_are_made_or_rejected_while_an_empty_cluster_replaces_that_of_a_ha
     };
     tokio::join!(cluster.replace(), calls);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_first_call_registers_a_circuit_and_an_unregistered_one_has_the_offline_breaker() {
+    let cluster = FakeCluster::start().await.unwrap();
+    let client = cluster.client().unwrap();
+    let circuit = client.circuit("new");
+    let fail = async || circuit.call(async { Err::<(), _>("boom") }).await.unwrap_err();
+    assert!(matches!(fail().await, CallError::Inner(_)));
+    client.flush().await.unwrap();
+    assert_eq!(circuit.status().await.unwrap().totals.failures, 1);
+
+    let operator = cluster.client().unwrap().circuit("new");
+    assert!(operator.unregister(None).await.unwrap());
+    cluster.settle().await;
+    for _ in 0..5 {
+        assert!(matches!(fail().await, CallError::Inner(_)));
+    }
+    assert!(fail().await.is_rejected());
+    client.flush().await.unwrap();
+    assert!(matches!(circuit.status().await, Err(Error::NotFound { .. })));
+}

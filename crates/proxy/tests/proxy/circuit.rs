@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use brama_client::{Circuit, CircuitMode, Client, ClientBuilder, Policy, StateName};
+use brama_client::{
+    Circuit, CircuitMode, ClassRule, Client, ClientBuilder, Configure, Error, Policy, StateName,
+};
 use brama_harness::in_process::{Cluster, Options};
 use brama_harness::ports::Port;
 use brama_harness::{TIMEOUT, within};
@@ -200,7 +202,7 @@ async fn a_rejection_says_so_and_sends_nothing() {
 }
 
 #[tokio::test]
-async fn an_unregistered_circuit_stops_no_request_and_returns() {
+async fn an_unregistered_circuit_has_the_offline_breaker() {
     let cluster = Cluster::start(Options::default()).await;
     let test = Test::with(client_of(&cluster), |_| {}).await;
     let circuit = circuit_of(&test).await;
@@ -208,8 +210,36 @@ async fn an_unregistered_circuit_stops_no_request_and_returns() {
     operator.unregister(None).await.unwrap();
     until(|| circuit.known_state().is_none()).await;
     answer(&test, "200 OK", b"").await;
-    circuit_of(&test).await;
-    assert!(operator.status().await.unwrap().policy.adaptive);
+    let began = Instant::now();
+    while circuit.ready_in().is_zero() {
+        assert!(began.elapsed() < TIMEOUT);
+        answer(&test, "500 Oops", b"").await;
+    }
+    assert!(matches!(operator.status().await, Err(Error::NotFound { .. })));
+}
+
+#[tokio::test]
+async fn a_401_is_a_success_that_the_node_can_tell_apart_until_a_rule_counts_it() {
+    let cluster = Cluster::start(Options::default()).await;
+    let test = Test::with(client_of(&cluster), |_| {}).await;
+    let circuit = circuit_of(&test).await;
+    let status_after_401 = async || {
+        answer(&test, "401 Who", b"").await;
+        test.client.flush().await.unwrap();
+        circuit.status().await.unwrap()
+    };
+    let status = status_after_401().await;
+    assert_eq!((status.totals.successes, status.totals.failures), (1, 0));
+    assert_eq!(status.client_errors.iter().collect::<Vec<_>>(), [(401, 1)]);
+    let by_hand = Configure {
+        set: Policy::new().class("401", ClassRule::MaxAttempts(3)),
+        ..Configure::default()
+    };
+    circuit.configure(by_hand).await.unwrap();
+    within("a failure", async {
+        while status_after_401().await.totals.failures == 0 {}
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -7,10 +7,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use brama_client::{
-    CallError, CircuitName, Client, ClientEvent, Error, Events, Expiry, Failure, Mode, OnUnreachable,
-    OwnedPermit, Policy, Subscription,
+    CallError, CircuitName, Classified, Client, ClientEvent, Error, Events, Expiry, Failure, Mode,
+    OnUnreachable, OwnedPermit, Policy, Subscription,
 };
 use futures::StreamExt;
+use http::{HeaderMap, StatusCode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -55,8 +56,7 @@ struct Settings {
 struct Declaration {
     name: CircuitName,
     policy: Options,
-    #[serde(default)]
-    follow_deployment: bool,
+    follow_deployment: Option<bool>,
 }
 
 #[derive(Deserialize)]
@@ -76,6 +76,7 @@ struct Ending {
     outcome: String,
     reason: Option<String>,
     class: Option<String>,
+    status: Option<u16>,
     retry_after_ms: Option<u64>,
 }
 
@@ -110,7 +111,9 @@ impl Driver {
     async fn run(&mut self, command: Command) -> Fallible<Value> {
         match command {
             Command::Features => {
-                return Ok(json!({ "features": ["standalone", "causes", "fan_out", "inside"] }));
+                return Ok(
+                    json!({ "features": ["standalone", "causes", "fan_out", "inside", "never_fails"] }),
+                );
             }
             Command::Create(settings) => self.client = Some(create(&settings, &self.seen)?),
             Command::Register(declaration) => self.register(declaration).await?,
@@ -172,10 +175,12 @@ impl Driver {
             adaptive: options.adaptive,
             ..Policy::default()
         };
-        let mut circuit = self.client()?.with_timeout(Duration::from_secs(3)).named(name);
-        if follow_deployment {
-            circuit = circuit.follow_deployment();
-        }
+        let circuit = self.client()?.with_timeout(Duration::from_secs(3)).named(name);
+        let circuit = match follow_deployment {
+            Some(true) => circuit.follow_deployment(),
+            Some(false) => circuit.keep_policy(),
+            None => circuit,
+        };
         match circuit.register(policy).await {
             Err(error @ (Error::InvalidArgument { .. } | Error::LimitReached { .. })) => Err(error.into()),
             // Without an answer, the client registers the circuit later.
@@ -212,11 +217,14 @@ impl Driver {
 
     fn end(&mut self, ending: Ending) -> Fallible<()> {
         let permit = self.calls.remove(&ending.call).ok_or("there is no such call")?;
-        match ending.outcome.as_str() {
-            "success" => permit.success(),
-            "ignored" => permit.ignore(),
-            "cancelled" => drop(permit),
-            "failure" => {
+        let status = ending.status.map(StatusCode::from_u16).transpose()?;
+        match (ending.outcome.as_str(), status) {
+            ("success", _) => permit.success(),
+            ("ignored", _) => permit.ignore(),
+            ("cancelled", _) => drop(permit),
+            ("response", Some(status)) => _ = permit.responded(status, &HeaderMap::new(), &[]),
+            ("failure", Some(status)) => permit.complete(Classified::Failure(status.to_string())),
+            ("failure", None) => {
                 let mut failure = Failure::new(ending.reason.unwrap_or_default());
                 if let Some(class) = ending.class {
                     failure = failure.class(class);
@@ -224,7 +232,7 @@ impl Driver {
                 failure.retry_after = ending.retry_after_ms.map(Duration::from_millis);
                 permit.failed(failure);
             }
-            other => return Err(format!("{other} is no outcome").into()),
+            (other, _) => return Err(format!("{other} is no outcome").into()),
         }
         Ok(())
     }
@@ -254,6 +262,10 @@ fn create(settings: &Settings, seen: &SharedSeen) -> Fallible<Client> {
             Some("reject") => OnUnreachable::Reject,
             _ => OnUnreachable::LocalBreaker,
         });
+    // The scenarios look for the text of an error, unless they set the variable.
+    if std::env::var_os("BRAMA_REASONS").is_none() {
+        builder = builder.reasons(brama_client::Reasons::Text);
+    }
     if let Some(ms) = settings.report_interval_ms {
         builder = builder.report_interval(Duration::from_millis(ms));
     }

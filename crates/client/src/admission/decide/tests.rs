@@ -5,6 +5,7 @@ use brama_core::policy::Policy;
 use brama_core::report::Outcome;
 
 use super::*;
+use crate::admission::Follows;
 use crate::admission::offline_breaker::OfflineBreaker;
 use crate::admission::tests::{Test, closed, status, view};
 use crate::admission::{Ending, Outcomes, Registration, Source};
@@ -73,7 +74,7 @@ fn each_state_has_its_decision() {
     assert!(circuit.decide().is_none());
     request(&mut circuit);
     circuit.on_missing(4);
-    assert!(matches!(circuit.poll(&mut circuit.wait()), Next::NotRegistered));
+    assert!(matches!(circuit.poll(&mut circuit.wait()), Next::Register { .. }));
 }
 
 #[test]
@@ -108,7 +109,8 @@ fn an_offline_client_decides_as_configured_and_reports_later() {
 fn a_held_call_is_decided_when_an_empty_cluster_answers() {
     // Five failures begin a hold.
     let mut circuit = Test::new(OnUnreachable::LocalBreaker);
-    let begin = |registration: &mut Registration| registration.begin(Arc::new(Policy::new().into()), false);
+    let begin =
+        |registration: &mut Registration| registration.begin(Arc::new(Policy::new().into()), Follows::No);
     circuit.gate.change_registration(begin, circuit.now);
     circuit.update(view(&status(StateName::Closed, 2, 9)), Source::Stream);
     for _ in 0..5 {
@@ -304,6 +306,29 @@ fn offline_an_adaptive_circuit_opens_for_no_404() {
         }
         assert_eq!(circuit.decide().unwrap().is_err(), opens, "{class} {policy:?}");
     }
+}
+
+#[test]
+fn the_third_probe_in_a_row_that_returns_a_query_is_a_success() {
+    use crate::outcome::ending::CallOutcome::{Ignored, Success};
+    let mut circuit = closed(1, 1);
+    for _ in 0..4 {
+        let call = circuit.admit();
+        assert_eq!(circuit.finish(call, Ending::Unrun), Ignored);
+    }
+    let mut circuit = half_open();
+    let endings = [
+        Ending::Unrun,
+        Ending::Ignored,
+        Ending::Unrun,
+        Ending::Unrun,
+        Ending::Unrun,
+    ];
+    let outcomes = endings.map(|ending| {
+        let call = probe(&mut circuit);
+        circuit.finish(call, ending)
+    });
+    assert_eq!(outcomes, [Ignored, Ignored, Ignored, Ignored, Success]);
 }
 
 #[test]

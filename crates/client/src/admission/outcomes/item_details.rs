@@ -55,8 +55,12 @@ pub(crate) fn joined(earlier: &ReportItem, later: &ReportItem) -> Option<Option<
         _ => return None,
     };
     let failures = earlier.summary.failures.saturating_add(later.summary.failures);
+    let both = [earlier, later]
+        .into_iter()
+        .filter_map(|item| item.details.as_ref());
     let details = ReportDetails {
         order,
+        client_errors: both.flat_map(|details| details.client_errors.iter()).collect(),
         classes: class.map(|class| (class.clone(), failures)).into_iter().collect(),
         ..ReportDetails::default()
     };
@@ -135,6 +139,22 @@ mod tests {
         assert_eq!(classes(&timeout, &failure), None);
         let asks_to_wait = item(Outcome::Failure).retry_after(Duration::from_secs(1));
         assert_eq!(classes(&failure, &asks_to_wait), None);
+    }
+
+    #[test]
+    fn merged_items_add_up_their_client_errors() {
+        let items = [401, 404, 401].map(|status| {
+            let mut item = item(Outcome::Success);
+            item.0
+                .details
+                .get_or_insert_default()
+                .client_errors
+                .add(status, 1);
+            item
+        });
+        let (merged, _) = crate::session::item::merge(items.into());
+        let counts = merged[0].details.as_ref().unwrap().client_errors.iter();
+        assert_eq!(counts.collect::<Vec<_>>(), [(401, 2), (404, 1)]);
     }
 
     #[test]

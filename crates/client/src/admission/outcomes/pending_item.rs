@@ -3,7 +3,7 @@
 use brama_core::command::{PermitId, ReportItem};
 use brama_core::limits::{MAX_CLASSES, MAX_OUTCOMES};
 use brama_core::report::meaning::{Facts, Group, MAX_FACTS};
-use brama_core::report::{CallResults, Order, ReportDetails, Summary};
+use brama_core::report::{CallResults, ClientErrors, Order, ReportDetails, Summary};
 use brama_core::{CircuitName, Metadata, Name};
 
 use super::recorded::Outcomes;
@@ -28,6 +28,8 @@ pub(in crate::admission) struct PendingItem {
     retry_after_ms: Option<u64>,
     /// The failures, grouped by class and facts. The group of the newest failure comes last.
     facts: Vec<Group<Facts>>,
+    /// The successes in `results` that were responses with a 4xx.
+    client_errors: ClientErrors,
 }
 
 impl PendingItem {
@@ -62,6 +64,9 @@ impl PendingItem {
         if outcomes.summary.slow == 0 || self.permit.is_some() {
             add(&mut self.results, &outcomes, keeps_order);
         }
+        if let Some(status) = outcomes.client_error {
+            self.client_errors.add(status, outcomes.summary.successes);
+        }
         if let Some(facts) = outcomes.facts {
             self.add_facts(Group {
                 class: outcomes.class,
@@ -94,6 +99,7 @@ impl PendingItem {
                 self.add_facts(group);
             }
         }
+        self.client_errors.merge(&later.client_errors);
         self.reason = later.reason.or(self.reason.take());
         self.retry_after_ms = None;
     }
@@ -177,6 +183,7 @@ impl PendingItem {
             // The message names the sampled calls after the rule that counts them.
             consecutive: self.sampled,
             facts: self.facts,
+            client_errors: self.client_errors,
             ..ReportDetails::default()
         };
         ReportItem {

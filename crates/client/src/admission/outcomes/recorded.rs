@@ -16,6 +16,8 @@ pub struct Outcomes {
     pub(crate) reason: Option<Reason>,
     pub(crate) class: Option<Name>,
     pub(crate) facts: Option<Box<Facts>>,
+    /// The status of a success that is a 4xx.
+    pub(crate) client_error: Option<u16>,
     /// The time to retry that the dependency has stated, as in `Retry-After`.
     pub(crate) retry_after_ms: Option<u64>,
     /// Whether the failure has no class, but an error text that may be that of a timeout.

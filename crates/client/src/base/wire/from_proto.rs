@@ -58,6 +58,7 @@ pub(crate) fn circuit(circuit: v1::Circuit) -> Result<CircuitStatus, Error> {
         slow_calls: circuit.slow_calls,
         slow_failures: circuit.slow_failures,
         wrong_requests: circuit.wrong_requests,
+        client_errors: convert::client_errors(&circuit.client_errors),
         incident: circuit.incident.as_deref().map(convert::incident).map(Box::new),
         mode: circuit.mode.as_ref().and_then(convert::mode_status).map(Box::new),
         limit: circuit.limit.map(Into::into),

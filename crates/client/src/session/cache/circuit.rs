@@ -20,6 +20,7 @@ use brama_core::command::ReportItem;
 use brama_core::command::query::CircuitStatus;
 use brama_core::{CircuitName, ClusterTime};
 use crossbeam_utils::CachePadded;
+use http::StatusCode;
 use parking_lot::Mutex;
 use slab::Slab;
 use tokio::sync::Notify;
@@ -29,6 +30,7 @@ use super::counters::ThreadCounters;
 use super::fast_path::{CallKey, FastPath, Location};
 use super::rejection_log::Rejections;
 use super::shown_state::ShownState;
+use super::success_times::SuccessTimes;
 use crate::admission::{
     Effects, Gate, ReportKind, Sampler, Source, Stalled, Ticket, Verdict, View, status_views,
 };
@@ -37,6 +39,7 @@ use crate::base::lost_time::MIN_LOST;
 use crate::base::random;
 use crate::base::stalls::Tick;
 use crate::outcome::ending::{CallOutcome, Ending};
+use crate::outcome::failure::Failure;
 use crate::types::call_error::Rejection;
 
 /// One circuit in the cache of a client.
@@ -50,6 +53,7 @@ pub(crate) struct CachedCircuit {
     sample_threshold: AtomicU32,
     sample_phase: u32,
     successes: ThreadCounters,
+    success_times: SuccessTimes,
     state: Mutex<State>,
     /// Notified when waiting calls must be polled again.
     pub(crate) changed: Notify,
@@ -124,6 +128,7 @@ impl CachedCircuit {
             sample_threshold: AtomicU32::new(0),
             sample_phase: gate.sampler().phase,
             successes: ThreadCounters::new(),
+            success_times: SuccessTimes::default(),
             state: Mutex::new(State {
                 gate,
                 calls: Slab::new(),
@@ -182,6 +187,7 @@ impl CachedCircuit {
     pub(crate) fn count_success(&self, key: CallKey) -> bool {
         let only_counts = FastPath(self.fast_path.load(Ordering::Acquire)).only_counts(key);
         if only_counts {
+            self.success_times.add(key.tick());
             let number = self.successes.increment();
             let sampler = Sampler {
                 threshold: self.sample_threshold.load(Ordering::Relaxed),
@@ -245,10 +251,7 @@ impl CachedCircuit {
     #[cold]
     pub(crate) fn end(&self, key: CallKey, ending: Ending) -> CallOutcome {
         let mut text = None;
-        let ending = match ending {
-            Ending::Failure(failure) if failure.only_if_adaptive && !self.read(Gate::has_slots) => {
-                Ending::Success
-            }
+        let ending = match self.by_policy(ending) {
             Ending::Dropped if std::thread::panicking() => Ending::Ignored,
             ending => ending.map(|failure| {
                 let outcomes;
@@ -256,7 +259,7 @@ impl CachedCircuit {
                 outcomes
             }),
         };
-        let needs_order = !matches!(ending, Ending::Success | Ending::Ignored);
+        let needs_order = !matches!(ending, Ending::Success | Ending::Ignored | Ending::Unrun);
         let (outcome, duration) = self.locked(needs_order, |state, now| {
             let stored = state.take(key);
             let (call, stalled) = (stored.call, || self.stalled(stored));
@@ -272,14 +275,30 @@ impl CachedCircuit {
         outcome
     }
 
-    /// As [`Gate::stop_timing`]. Nothing times a call of the fast path.
-    pub(crate) fn stop_timing(&self, key: CallKey) {
-        if let Location::Stored(index) = key.location() {
-            self.locked(false, |state, now| {
-                let stored = state.calls[index];
-                state.calls[index].call = state.gate.stop_timing(stored.call, || self.stalled(stored), now);
-            });
+    /// The policy decides what a 4xx is.
+    fn by_policy(&self, ending: Ending) -> Ending {
+        let status = match ending {
+            Ending::Failure(failure) if failure.only_if_adaptive && !self.read(Gate::has_slots) => {
+                StatusCode::FORBIDDEN.as_u16()
+            }
+            Ending::ClientError(status) => status,
+            ending => return ending,
+        };
+        match StatusCode::from_u16(status) {
+            Ok(known) if self.read(|gate| gate.counts_client_error(status)) => {
+                Ending::Failure(Failure::new(known.to_string()))
+            }
+            _ => Ending::ClientError(status),
         }
+    }
+
+    /// As [`Gate::stop_timing`]. The call gets another key.
+    pub(crate) fn stop_timing(&self, key: &mut CallKey) {
+        self.locked(false, |state, now| {
+            let stored = state.take(*key);
+            let call = state.gate.stop_timing(stored.call, || self.stalled(stored), now);
+            *key = state.store(StoredCall { call, ..stored });
+        });
     }
 
     fn stalled(&self, call: StoredCall) -> Stalled {
@@ -364,6 +383,12 @@ impl CachedCircuit {
         if collects {
             let successes = self.successes.take(&mut state.successes);
             state.gate.add_successes(successes, state.generation, now);
+            if successes > 0 {
+                let (longest, ago) = self.success_times.take();
+                state
+                    .gate
+                    .time_success(longest, now.checked_sub(ago).unwrap_or(now));
+            }
         }
         let result = change(state, now);
         let log = &self.client.rejection_log;

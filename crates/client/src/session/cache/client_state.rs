@@ -20,7 +20,7 @@ use super::rejection_log::RejectionLog;
 use super::short_interval::ShortInterval;
 use super::timers::Timers;
 use super::view_needs::ViewNeeds;
-use crate::admission::{OnUnreachable, Outcomes, Settings};
+use crate::admission::{Follows, OnUnreachable, Outcomes, Settings};
 use crate::base::stalls::Stalls;
 use crate::outcome::failure::{Failure, Reasons};
 use crate::outcome::origin::Fingerprint;
@@ -35,6 +35,8 @@ pub(crate) struct ClientState {
     /// Who sends the requests, for events.
     pub(crate) caller: Caller,
     pub(crate) info: v1::ClientInfo,
+    /// Whether the program has stated its service. Unrelated programs can share a default name.
+    pub(crate) has_service: bool,
     pub(crate) stalls: Stalls,
     pub(crate) hooks: Hooks,
     pub(crate) reasons: Reasons,
@@ -104,6 +106,15 @@ impl ClientState {
         self.standalone = Some(Mutex::default());
         *self.decides_alone.get_mut() = true;
         self.connectivity.enter_standalone();
+    }
+
+    /// Whether a declared policy follows the deployment. `choice`: what the program says.
+    pub(crate) fn follows(&self, choice: Option<bool>) -> Follows {
+        match choice {
+            Some(true) => Follows::Yes,
+            None if self.has_service => Follows::ByDefault,
+            _ => Follows::No,
+        }
     }
 
     /// The client has every event of its circuits up to this revision.

@@ -13,7 +13,7 @@ use brama_proto::{VOCABULARY, v1};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use crate::admission::Registration;
+use crate::admission::{Follows, Registration};
 use crate::base;
 use crate::base::caller;
 use crate::base::wire::from_proto::required;
@@ -41,7 +41,7 @@ pub(crate) struct PendingRegistration<'a> {
 }
 
 impl<'a> PendingRegistration<'a> {
-    pub(crate) fn begin(circuit: &'a CachedCircuit, register: Register, follows: bool) -> Self {
+    pub(crate) fn begin(circuit: &'a CachedCircuit, register: Register, follows: Follows) -> Self {
         let register = Arc::new(register);
         let begin = |registration: &mut Registration| registration.begin(register.clone(), follows);
         let before = Some(circuit.change(|gate, now| gate.change_registration(begin, now)));
@@ -95,16 +95,21 @@ pub(crate) async fn send_register(
     };
     let (actor, origin) = caller::fields(&circuit.client().caller);
     let keeps = register.if_exists == IfExists::Keep;
-    let follows = keeps && circuit.read(|gate| gate.registration.must_follow());
-    let declares = follows || !keeps || register.policy != Policy::default();
+    let follows = match keeps {
+        true => circuit.read(|gate| gate.registration.must_follow()),
+        false => Follows::No,
+    };
+    let deployment = || v1::Deployment {
+        service: circuit.client().info.service.clone(),
+        process_age_ms: 0,
+        instance: circuit.client().info.instance.clone(),
+    };
+    let declares = follows != Follows::No || !keeps || register.policy != Policy::default();
     let request = v1::RegisterRequest {
         name: Some(name.into()),
         policy: declares.then(|| (&register.policy).into()),
-        deployment: follows.then(|| v1::Deployment {
-            service: circuit.client().info.service.clone(),
-            process_age_ms: 0,
-            instance: circuit.client().info.instance.clone(),
-        }),
+        deployment: (follows == Follows::Yes).then(deployment),
+        default_deployment: (follows == Follows::ByDefault).then(deployment),
         metadata: metadata_message(&register.metadata),
         if_exists: if_exists.into(),
         vocabulary: VOCABULARY,
@@ -162,7 +167,12 @@ async fn attempt(
     node: Channel,
     mut request: Request<v1::RegisterRequest>,
 ) -> Result<Response<v1::RegisterResponse>, Status> {
-    if let Some(deployment) = &mut request.get_mut().deployment {
+    let message = request.get_mut();
+    if let Some(deployment) = message
+        .deployment
+        .as_mut()
+        .or(message.default_deployment.as_mut())
+    {
         deployment.process_age_ms = u64::try_from(base::age::get().as_millis()).unwrap_or(u64::MAX);
     }
     CircuitsClient::new(node).register(request).await

@@ -1,0 +1,61 @@
+//! Judges the answers that blame a request, and not the dependency. See "Offline breaker" in
+//! docs/internals/mechanisms.md.
+
+use brama_core::Name;
+use brama_core::policy::{ClassRule, Policy, class_entry};
+use brama_core::report::meaning::{Facts, Meaning};
+
+use super::gate::Gate;
+use super::outcomes::recorded::Outcomes;
+
+impl Gate {
+    /// Whether a rule of the user counts the calls with this 4xx as failures.
+    pub(crate) fn counts_client_error(&self, status: u16) -> bool {
+        self.own_rule(&status.to_string().into()) == Some(true)
+    }
+
+    /// Whether a failure opens no offline breaker and begins no hold.
+    pub(super) fn spares(&self, failure: &Outcomes) -> bool {
+        let class = failure.class.as_ref();
+        let is_wrong = failure
+            .facts
+            .as_deref()
+            .is_some_and(|facts| match facts.members.as_slice() {
+                [] => is_wrong_request(facts),
+                members => members.iter().all(is_wrong_request),
+            });
+        let has_rule = || class.and_then(|class| self.own_rule(class)).is_some();
+        self.view.rules.spares(class) || (is_wrong && self.is_adaptive() && !has_rule())
+    }
+
+    /// Whether the user's rule for a class counts its failures. `None`: the class has no such rule.
+    fn own_rule(&self, class: &Name) -> Option<bool> {
+        if self.view.state.is_some() {
+            let rule = self.view.rules.class(Some(class)).filter(|rule| !rule.implied)?;
+            return Some(!rule.ignored);
+        }
+        let (_, rule) = class_entry(self.policy_without_view()?.classes.as_ref()?, class, true)?;
+        Some(*rule != ClassRule::Ignored)
+    }
+
+    fn is_adaptive(&self) -> bool {
+        if self.view.state.is_some() {
+            return self.reporting.load;
+        }
+        let declared = self.policy_without_view().and_then(|policy| policy.adaptive);
+        declared.unwrap_or_else(|| self.defaults.as_ref().is_some_and(|defaults| defaults.adaptive))
+    }
+
+    fn policy_without_view(&self) -> Option<&Policy> {
+        self.registration.local_policy(false)
+    }
+}
+
+/// One process cannot tell whether a 4xx hits all requests, so it counts those that usually do.
+fn is_wrong_request(facts: &Facts) -> bool {
+    let finding = facts.judge();
+    let blames_request = matches!(facts.status, 400..500) && ![401, 403, 408, 429].contains(&facts.status);
+    let says_more =
+        facts.timeout || facts.network || facts.retry_after_ms.is_some() || finding.code.is_some();
+    finding.meaning == Meaning::WrongRequest || (blames_request && !says_more)
+}
