@@ -70,7 +70,7 @@ defmodule Brama.ConformanceDriver do
         Brama.release(permit, Brama.Decorator.default_error_handler(response(command)))
 
       "failure" when is_map_key(command, "status") ->
-        Brama.release(permit, {:failure, {:http, command["status"]}})
+        Brama.release(permit, {:failure, %{status: command["status"]}})
 
       "failure" ->
         Brama.release(permit, {:failure, command["reason"], details})

@@ -2,7 +2,7 @@
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import nullcontext, suppress
+from contextlib import asynccontextmanager, nullcontext, suppress
 from typing import Any
 
 import httpx
@@ -67,10 +67,22 @@ async def leave_a_block(circuit: Circuit) -> None:
     await leave(block(), 30)
 
 
+async def read_in_a_guard(circuit: Circuit) -> None:
+    async def chunks() -> AsyncIterator[None]:
+        async with circuit.guard():
+            while True:
+                await asyncio.sleep(0.1)
+                yield
+
+    async for _ in chunks():
+        pass
+
+
 HARMLESS: dict[str, Story] = {
     "hedged calls": hedge,
     "long calls": leave_a_long_call,
     "a flowing stream": lambda circuit: leave(read(circuit, 1000 * [0.1]), 30),
+    "a guard in a generator": lambda circuit: leave(read_in_a_guard(circuit), 30.05),
     "a stream with pauses": lambda circuit: leave(read(circuit, [5, 0.1, HANG]), 14),
     "a block that can read a stream": leave_a_block,
     "an impatient user": lambda circuit: leave(call(circuit, HANG), 0.2),
@@ -86,6 +98,20 @@ def test_a_hang_under_an_outer_timeout_opens_the_circuit(circuit: Circuit) -> No
     tell(circuit, lambda circuit: leave(call(circuit, HANG), 1), 5)
     assert totals(circuit) == (1, 5, 0, 0)
     assert reason_of(circuit) == "abandoned after 1.000 s"
+
+
+def test_a_guard_in_a_context_manager_can_hang(circuit: Circuit) -> None:
+    @asynccontextmanager
+    async def transaction() -> AsyncIterator[None]:
+        async with circuit.guard():
+            yield
+
+    async def hang() -> None:
+        async with transaction():
+            await asyncio.sleep(HANG)
+
+    tell(circuit, lambda _: leave(hang(), 1), 1)
+    assert totals(circuit) == (1, 1, 0, 0)
 
 
 def test_a_stream_that_stops_is_a_timeout(circuit: Circuit) -> None:

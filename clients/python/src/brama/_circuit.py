@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
-from inspect import iscoroutinefunction
+from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR, iscoroutinefunction
 from math import inf
 from typing import Any, ParamSpec, TypeVar, cast
 
@@ -209,6 +209,14 @@ def checked_seconds(name: str, value: float | None) -> float | None:
     return value
 
 
+def _leaves_a_stream(error: BaseException) -> bool:
+    """Whether the block that it ends stands in a generator, and not in a `contextmanager`."""
+    frame = error.__traceback__.tb_frame if error.__traceback__ else None
+    if not (frame and frame.f_code.co_flags & (CO_GENERATOR | CO_ASYNC_GENERATOR)):
+        return False
+    return not (frame.f_back and frame.f_back.f_globals.get("__name__") == "contextlib")
+
+
 class Call:
     """One guarded block. Its end is the outcome, unless `fail` or `ignore` has come first."""
 
@@ -272,6 +280,7 @@ class Call:
         if error is None:
             attempt.succeed()
         else:
+            attempt.hides_deliveries = _leaves_a_stream(error)
             attempt.raised(error)
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:

@@ -74,7 +74,7 @@ def decorate(circuit: Guard, function: Any, fallback: Function | None) -> Any:
     if isinstance(function, classmethod | staticmethod):
         return type(function)(decorate(circuit, function.__func__, fallback))
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
-        raise TypeError("a generator runs after its call: use `with circuit.guard()` inside it")
+        raise TypeError("a generator runs after its call: guard it with `circuit.call(generator_function)`")
     is_async = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
     return wraps(function)((_guard_async if is_async else _guard)(circuit, function, fallback))
 
