@@ -49,6 +49,8 @@ rules! {
     SingleClient = "single_client",
     /// A client was only the first to notice an outage: its suspension ends.
     FirstToNotice = "first_to_notice",
+    /// A suspended client fails with the 4xx that all others get as a response: it calls again.
+    SameStatus = "same_status",
     /// Healthier clients probe first.
     ProbeOrder = "probe_order",
     /// The latency rises towards the timeout: a limit begins.

@@ -9,11 +9,13 @@
 //! They are a monoid, like the segments of a maximum-subsequence tree (Bentley, *Programming
 //! Pearls*, column 8).
 
+mod client_errors;
 pub mod meaning;
 mod order;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::client_errors::ClientErrors;
 use self::meaning::{Facts, Finding, Group, Meaning};
 pub use self::order::Order;
 use crate::limits::{MAX_CALL_MS, MAX_RUNNING_CALLS};
@@ -104,6 +106,9 @@ pub struct ReportDetails {
     /// The times that the node has found in `facts`. Events do not have them.
     #[serde(with = "crate::feature_level::since_12_or_left_out")]
     pub times: FailureTimes,
+    /// The responses with a 4xx among the successes that have ended. Events do not have them.
+    #[serde(with = "crate::feature_level::since_14_or_left_out")]
+    pub client_errors: ClientErrors,
 }
 
 /// The times of the newest failures of a report item, in milliseconds.

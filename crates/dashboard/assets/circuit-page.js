@@ -149,6 +149,7 @@ function Figures({ circuit, successMs, now }) {
     ["Last success", time(circuit.last_success_at)],
     ["Latency of successes", successMs === undefined ? undefined : `${number(Number(successMs.toPrecision(2)))} ms`],
     ["Successes in total", totals && number(totals.successes)],
+    ["Responses with a 4xx among them", classFigures(circuit.client_errors) || undefined],
     ["Failures in total", totals && number(totals.failures)],
     ["Wrong requests among them", circuit.wrong_requests ? number(circuit.wrong_requests) : undefined],
     ["Rejections in total", totals && number(totals.rejected)],

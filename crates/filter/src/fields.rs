@@ -220,6 +220,7 @@ pub(crate) fn sample() -> Event {
                 offline: None,
                 findings: Vec::new(),
                 times: Default::default(),
+                client_errors: Default::default(),
             })),
             reporters: 2,
             caller: Caller {

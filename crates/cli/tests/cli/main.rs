@@ -4,6 +4,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
+mod client_errors;
 mod commands;
 mod conditions;
 mod consistency;

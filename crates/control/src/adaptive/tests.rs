@@ -104,6 +104,7 @@ impl Bench {
             invalid: 0,
             routine: 0,
             spared: 0,
+            wrong_responses: None,
             slow_ms: 500,
         };
         let calls = ReportedCalls {
@@ -117,6 +118,8 @@ impl Bench {
             class: None,
             limit: 5,
             reason: None,
+            success_status: None,
+            failure_status: None,
             window: None,
             window_per_client: false,
             adaptive: Some(details),

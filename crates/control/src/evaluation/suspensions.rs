@@ -57,7 +57,13 @@ impl Evaluation<'_> {
         self.end_outdated_pauses();
         let others_are_calling = self.are_calling(self.healthy());
         for (id, client) in self.clients().filter(|(_, client)| client.needs_pause) {
-            if let Some(Suspension { since, rule }) = self.current_suspension(id, client) {
+            if let Some(status) = self.status_of_all(client) {
+                // It was suspended before the others had got their first such response.
+                if self.is_suspended(id) {
+                    let inputs = [("status", status.into())];
+                    self.act(Action::Resume { client: id }, Rule::SameStatus.with(inputs));
+                }
+            } else if let Some(Suspension { since, rule }) = self.current_suspension(id, client) {
                 self.suspend(id, client, rule, since);
             } else if (others_are_calling || self.others_succeeded(client))
                 && let Some(rule) = self.rule_for_suspension(id, client)
@@ -65,6 +71,15 @@ impl Evaluation<'_> {
                 self.suspend(id, client, rule, self.now);
             }
         }
+    }
+
+    /// The 4xx with which a client fails, if the successes of all healthy ones are that status too.
+    /// Its library then raises an error where theirs return the response, and it is not sick.
+    fn status_of_all(&self, client: &Client) -> Option<u16> {
+        let status = client.run.as_ref()?.status?;
+        let succeeding = self.healthy().filter(|(_, other)| other.run.is_none());
+        let mut statuses = succeeding.map(|(_, other)| other.success_status).peekable();
+        (statuses.peek().is_some() && statuses.all(|other| other == Some(status))).then_some(status)
     }
 
     /// Lets the clients probe at once that were suspended together with one that has returned.

@@ -150,7 +150,11 @@ impl LostCalls {
                 ("rejected_share", calls.rejected / calls.all),
             ];
             evaluation.act(
-                Action::BeginIncident { trigger, service },
+                Action::BeginIncident {
+                    trigger,
+                    service,
+                    status: None,
+                },
                 Rule::MostSuspended.with(inputs),
             );
         }

@@ -3,6 +3,9 @@
 //!
 //! A routine answer, such as a missing row, shows that the dependency works. So it ends a run of
 //! wrong requests as a success does, but it is no regular success.
+//!
+//! A response with a 4xx that its caller has got is a success for all other rules. Here it is a
+//! wrong request, and no success.
 
 use brama_core::ClusterTime;
 use brama_core::controller::decision::Action;
@@ -15,6 +18,7 @@ use brama_core::types::stalls::Stalls;
 
 use super::{PAUSE_MS, STORED_TOLERANCE_MS, silence_ms};
 use crate::evaluation::Evaluation;
+use crate::table::client::Client;
 use crate::tuning::{INCIDENT_AFTER_MS, INCIDENT_CHECK_MS};
 use crate::verdict::Verdict;
 use crate::{Rule, Tuning};
@@ -105,6 +109,8 @@ struct Run {
     evaluate_at: ClusterTime,
     /// The session that has made all of them. `None`: several have.
     only_client: Option<u128>,
+    /// The status of the last wrong requests that were no failures.
+    status: Option<u16>,
     /// Whether the run has had an incident.
     has_paged: bool,
 }
@@ -207,13 +213,15 @@ impl WrongRequests {
         tuning: &Tuning,
         at: ClusterTime,
     ) -> bool {
-        let (summary, wrong) = (&calls.summary, details.invalid.saturating_sub(details.routine));
-        if summary.successes > 0 || details.routine > 0 {
+        let returned = details.wrong_responses.map_or(0, |wrong| wrong.count);
+        let successes = calls.summary.successes.saturating_sub(returned);
+        let wrong = (details.invalid.saturating_sub(details.routine)).saturating_add(returned);
+        if successes > 0 || details.routine > 0 {
             self.is_answered |= !calls.is_late;
-            self.count_answers(summary.successes, wrong, tuning, at);
+            self.count_answers(successes, wrong, tuning, at);
             return self.is_awaited;
         }
-        self.is_answered &= summary.failures == 0;
+        self.is_answered &= calls.summary.failures == 0 && returned == 0;
         if wrong == 0 || !(self.has_regular_successes() || self.is_awaited) {
             self.usual += wrong as f32;
             return false;
@@ -231,6 +239,7 @@ impl WrongRequests {
             (run.count, run.active_ms, run.longest_pause_ms, gap_ms) = (0, 0, 0, 0);
         }
         run.count = run.count.saturating_add(wrong);
+        run.status = details.wrong_responses.map(|wrong| wrong.status).or(run.status);
         run.active_ms += gap_ms.min(PAUSE_MS);
         if calls.is_probe {
             run.active_ms = run.active_ms.max(INCIDENT_AFTER_MS - AFTER_OUTAGE_MS);
@@ -297,14 +306,15 @@ impl WrongRequests {
         if evaluation.silence_ends(run.last_at, silence_ms(run.longest_pause_ms)) <= evaluation.now {
             run.active_ms = 0;
         }
-        let (count, only_client) = (run.count, run.only_client);
+        let (count, only_client, status) = (run.count, run.only_client, run.status);
         let is_harm =
             |run: &Run| run.active_ms >= INCIDENT_AFTER_MS && self.is_unusual(run, evaluation.tuning);
         if !self.run.as_deref().is_some_and(is_harm) {
             return;
         }
         // One replica can send wrong requests while the others only call seldom.
-        if only_client.is_some() && evaluation.healthy().any(|(_, client)| client.run.is_none()) {
+        let is_served = |client: &Client| client.run.is_none() && client.success_status.is_none();
+        if only_client.is_some() && evaluation.healthy().any(|(_, client)| is_served(client)) {
             return;
         }
         let inputs = [
@@ -315,6 +325,7 @@ impl WrongRequests {
         let action = Action::BeginIncident {
             trigger: Trigger::WrongRequests { count },
             service: None,
+            status,
         };
         evaluation.act(action, Rule::OnlyWrongRequests.with(inputs));
     }

@@ -27,6 +27,8 @@ pub(crate) struct Client {
     /// `None`: the client has had no success.
     pub(crate) succeeded: Option<SuccessSpan>,
     pub(crate) successes: u64,
+    /// [`ReportedCalls::success_status`] of the client's last report with successes.
+    pub(crate) success_status: Option<u16>,
     /// Whether the client has had a success since the circuit last closed.
     pub(crate) is_proven: bool,
     /// The client's failures since its last success.
@@ -83,6 +85,7 @@ impl Client {
             let first = self.succeeded.map_or(at, |span| span.first);
             self.succeeded = Some(SuccessSpan { first, last: at });
             self.successes = self.successes.saturating_add(summary.successes);
+            self.success_status = calls.success_status;
             self.run = None;
             // During a suspension, the success can be that of an earlier call.
             self.needs_pause &= self.suspension.is_some();

@@ -25,6 +25,8 @@ pub(crate) struct Run {
     pub(crate) retry_at: ClusterTime,
     /// Whether all failures of the last report answer a wrong request.
     pub(crate) ends_invalid: bool,
+    /// [`ReportedCalls::failure_status`] of the last report.
+    pub(crate) status: Option<u16>,
     /// With `adaptive`: whether a call of the run has timed out.
     pub(crate) has_timeouts: bool,
     /// The failures of calls with a permit.
@@ -76,6 +78,7 @@ impl Run {
         self.failures = self.failures.saturating_add(added);
         self.invalid = self.invalid.saturating_add(invalid);
         self.ends_invalid = invalid == added;
+        self.status = calls.failure_status;
         if let Some(details) = &calls.adaptive {
             self.has_timeouts |= details.timeouts > 0;
             if details.rate_limited > 0 && calls.class.is_none() {

@@ -45,6 +45,8 @@ pub(crate) struct Fleet {
     pub(crate) class: Option<&'static str>,
     /// The facts of the failures that have a class.
     pub(crate) facts: Option<Facts>,
+    /// The 4xx that the successes of each client are.
+    pub(crate) status_of: fn(u128) -> Option<u16>,
     /// The service that each client states.
     pub(crate) service_of: fn(u128) -> &'static str,
     /// The decisions that have updated the replicated memory. `actions` has all others.
@@ -77,6 +79,7 @@ impl Fleet {
             probes: Vec::new(),
             name: CircuitName::new(None, "a").unwrap(),
             reason: None,
+            status_of: |_| None,
             service_of: |_| "",
             updates: 0,
             review_at: ClusterTime::ZERO,
@@ -348,6 +351,9 @@ impl Fleet {
             ..Default::default()
         });
         details.iter_mut().for_each(ReportDetails::judge_facts);
+        if let Some(status) = (self.status_of)(id).filter(|_| summary.successes > 0) {
+            (details.get_or_insert_default().client_errors).add(status, summary.successes);
+        }
         self.report_with(id, permit, summary, details.map(Box::new));
     }
 

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod adaptive;
+mod client_errors;
 mod closed;
 mod fleet;
 mod harm;

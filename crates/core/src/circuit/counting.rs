@@ -11,6 +11,7 @@
 use std::sync::Arc;
 
 use super::rule_input::{Reporter, RuleInput, longest_expiry};
+use super::rules::rule_state::ClientErrorTotals;
 use super::rules::{RuleEffect, run_limit};
 use super::{Circuit, OpenedBy, Rules, State, Transition};
 use crate::command::ReportItem;
@@ -18,7 +19,7 @@ use crate::controller::observation::Observations;
 use crate::event::Cause;
 use crate::mutants::{self, Mutant};
 use crate::policy::Expiry;
-use crate::report::{Sample, Summary};
+use crate::report::{ClientErrors, Sample, Summary};
 use crate::types::time::ClusterTime;
 
 /// The effect of a report item on a circuit.
@@ -106,6 +107,7 @@ impl Circuit {
         let summary = more.as_ref().map_or(&item.summary, |more| &more.calls.summary);
         let reason = item.reason.as_ref();
         self.active_at = rules.now;
+        self.count_client_errors(summary, more.as_ref(), rules.now);
         self.add_to_totals(summary, reason, rules.now);
         let failures = more
             .as_ref()
@@ -229,6 +231,35 @@ impl Circuit {
             *expires_at = asked;
         }
         extends
+    }
+
+    /// Must come before the report changes `last_success_at`.
+    fn count_client_errors(&mut self, summary: &Summary, more: Option<&RuleInput<'_>>, now: ClusterTime) {
+        if let Some(more) = more.filter(|more| !more.client_errors.is_empty()) {
+            let state = self.rule_state.get_or_insert_default();
+            let totals = state.client_errors.get_or_insert_with(|| {
+                Box::new(ClientErrorTotals {
+                    counts: ClientErrors::default(),
+                    served_at: self.last_success_at,
+                })
+            });
+            totals.counts.merge(&more.client_errors);
+        }
+        let totals = (self.rule_state.as_mut()).and_then(|state| state.client_errors.as_mut());
+        if let Some(totals) = totals.filter(|_| more.map_or(summary.successes, RuleInput::served) > 0) {
+            totals.served_at = now.into();
+        }
+    }
+
+    pub(crate) fn client_errors(&self) -> Option<&ClientErrorTotals> {
+        self.rule_state.as_ref()?.client_errors.as_deref()
+    }
+
+    /// The time of the last report with a success that was no wrong request.
+    pub(crate) fn last_served_at(&self) -> Option<ClusterTime> {
+        (self.client_errors())
+            .map_or(self.last_success_at, |totals| totals.served_at)
+            .get()
     }
 
     fn add_to_totals(&mut self, summary: &Summary, reason: Option<&Arc<str>>, now: ClusterTime) {

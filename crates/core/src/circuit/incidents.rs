@@ -162,13 +162,14 @@ impl Circuit {
                     (None, None) if event.cause == Cause::Manual => Trigger::Manual,
                     (None, None) => Trigger::Unknown,
                 };
+                let failures = failures.max(trigger.failures());
                 Some(self.begin_incident(event, trigger, None, failures))
             }
             _ => None,
         }
     }
 
-    /// Begins an incident with this event. `failures`: see [`Circuit::follow_incident`].
+    /// Begins an incident with this event. `failures`: those that have caused it.
     pub(crate) fn begin_incident(
         &mut self,
         event: &Event,
@@ -182,7 +183,7 @@ impl Circuit {
             ended_at: None,
             reason: event.reason.clone(),
             // A rate can count slow calls as failures.
-            failures: failures.max(trigger.failures()).min(self.failed_calls()),
+            failures: failures.min(self.failed_calls()),
             rejected: 0,
             ended_as: None,
             limit_effect: None,

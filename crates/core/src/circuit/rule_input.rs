@@ -23,12 +23,13 @@ use super::meanings::{Failures, Meanings};
 use super::rules::classes::{FailuresCount, without_failures};
 use super::rules::run_limit;
 use crate::command::ReportItem;
-use crate::controller::observation::{AdaptiveCalls, ReportedCalls};
+use crate::controller::observation::{AdaptiveCalls, ReportedCalls, WrongResponses};
 use crate::feature_level::FeatureLevel;
 use crate::limits::MAX_EXPIRY_MS;
 use crate::policy::relevance::has_rate_rules;
-use crate::policy::{EffectivePolicy, Expiry};
-use crate::report::{FailureTimes, Load, Order, Sample, Summary};
+use crate::policy::{ClassRule, EffectivePolicy, Expiry, class_entry};
+use crate::report::meaning::{Finding, Meaning};
+use crate::report::{ClientErrors, FailureTimes, Load, Order, Sample, Summary};
 use crate::types::ids::Name;
 
 /// The shortest open period after a throttled probe, in milliseconds.
@@ -60,6 +61,10 @@ pub(super) struct RuleInput<'a> {
     pub(super) has_reason: bool,
     /// Only with `adaptive`, or if the item has facts.
     pub(super) meanings: Meanings,
+    /// Those among the successes that have ended.
+    pub(super) client_errors: ClientErrors,
+    /// The part of `client_errors` that counts as wrong requests.
+    pub(super) wrong_responses: Option<WrongResponses>,
 }
 
 /// Outcomes of calls. Failures of ignored classes are ignored outcomes here.
@@ -170,7 +175,13 @@ impl<'a> RuleInput<'a> {
             reporter,
             has_reason: item.reason.is_some(),
             meanings: Meanings::default(),
+            client_errors: ClientErrors::default(),
+            wrong_responses: None,
         };
+        if let Some(details) = details.filter(|_| level.counts_client_errors()) {
+            input.client_errors = details.client_errors.within(input.ended().summary.successes);
+            input.wrong_responses = wrong_responses(&input.client_errors, policy);
+        }
         let findings = details
             .filter(|_| level.has_meanings())
             .map_or(&[][..], |details| &details.findings);
@@ -185,6 +196,24 @@ impl<'a> RuleInput<'a> {
             input.meanings = Meanings::of(&failures, policy, level.has_status_ranges());
         }
         input
+    }
+
+    /// The number of successes that have ended, and were no wrong requests.
+    pub(super) fn served(&self) -> u64 {
+        let wrong = self.wrong_responses.map_or(0, |wrong| wrong.count);
+        self.ended().summary.successes.saturating_sub(wrong)
+    }
+
+    /// [`ReportedCalls::success_status`] and [`ReportedCalls::failure_status`].
+    fn only_statuses(&self) -> [Option<u16>; 2] {
+        let ended = self.ended();
+        let of_successes = (self.client_errors.commonest())
+            .filter(|_| self.client_errors.total() >= ended.summary.successes);
+        let of_failures = match ended.classes {
+            [(class, failures)] if *failures == ended.summary.failures => ClientErrors::status_of(class),
+            _ => None,
+        };
+        [of_successes, of_failures]
     }
 
     /// The number of wrong requests that do not count for `max_attempts`.
@@ -272,6 +301,7 @@ impl<'a> RuleInput<'a> {
             rejected,
             ..
         } = self.calls.summary;
+        let [success_status, failure_status] = self.only_statuses();
         ReportedCalls {
             client: self.reporter.decides.then_some(self.reporter.id),
             is_late,
@@ -287,6 +317,8 @@ impl<'a> RuleInput<'a> {
             class: class.cloned(),
             limit,
             reason: item.reason.clone(),
+            success_status,
+            failure_status,
             window: has_rate_rules(rules.policy).then_some(rules.policy.window),
             window_per_client: rules.policy.window_per_client,
             adaptive: rules.policy.adaptive.then(|| self.adaptive_calls(item, rules)),
@@ -308,6 +340,7 @@ impl<'a> RuleInput<'a> {
             invalid: self.meanings.wrong,
             routine: self.meanings.routine,
             spared: self.spared(rules),
+            wrong_responses: self.wrong_responses,
             slow_ms: rules.policy.slow_call_duration_ms,
         }
     }
@@ -343,6 +376,24 @@ impl<'a> RuleInput<'a> {
         let ms = self.retry_after_ms(policy)?;
         Some(Expiry::Ms(ms.min(longest_expiry(policy))))
     }
+}
+
+/// The responses that are wrong requests. Routine ones are not, nor those of an ignored class.
+fn wrong_responses(all: &ClientErrors, policy: &EffectivePolicy) -> Option<WrongResponses> {
+    let finding = Finding {
+        meaning: Meaning::WrongRequest,
+        code: None,
+    };
+    let is_wrong = |(status, _): &(u16, u64)| {
+        let class = status.to_string();
+        let rule = class_entry(&policy.classes, &class, true).map(|(_, rule)| rule);
+        rule != Some(&ClassRule::Ignored) && !finding.is_routine(Some(&class))
+    };
+    let wrong: ClientErrors = all.iter().filter(is_wrong).collect();
+    Some(WrongResponses {
+        status: wrong.commonest()?,
+        count: wrong.total(),
+    })
 }
 
 /// The longest open period that `retry_after` can cause, in milliseconds.

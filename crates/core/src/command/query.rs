@@ -10,6 +10,7 @@ pub use crate::report::Totals;
 use crate::access::Rights;
 use crate::event::incident::Incident;
 use crate::policy::EffectivePolicy;
+use crate::report::ClientErrors;
 use crate::report::meaning::Finding;
 use crate::selector::Selector;
 use crate::status::condition::Condition;
@@ -104,6 +105,9 @@ pub struct CircuitStatus {
     /// The failures that were wrong requests while the policy was adaptive, slow or not.
     #[serde(with = "crate::feature_level::since_12")]
     pub wrong_requests: u64,
+    /// The successes that were responses with a 4xx, for the first 16 statuses.
+    #[serde(with = "crate::feature_level::since_14")]
+    pub client_errors: ClientErrors,
     /// How the circuit is doing. A status from a node has it. One from a state machine does not,
     /// because the condition also depends on the recent calls.
     #[serde(skip)]
@@ -149,6 +153,7 @@ impl Default for CircuitStatus {
             limit: None,
             last_finding: None,
             wrong_requests: 0,
+            client_errors: ClientErrors::default(),
             condition: None,
         }
     }

@@ -111,6 +111,9 @@ pub enum Action {
         trigger: Trigger,
         /// See [`Incident::service`](crate::event::incident::Incident).
         service: Option<Name>,
+        /// The status of the wrong requests, if they are [successes](crate::report::ClientErrors).
+        #[serde(with = "crate::feature_level::since_14")]
+        status: Option<u16>,
     },
     /// Ends an incident of [`Action::BeginIncident`]. `None`: the calls have recovered.
     EndIncident(Option<Ending>),
@@ -130,6 +133,7 @@ impl Action {
             Self::BeginSuspensionIncident(_) | Self::EndSuspensionIncident | Self::Measure(_) => {
                 FeatureLevel::ELEVENTH
             }
+            Self::BeginIncident { status: Some(_), .. } => FeatureLevel::FOURTEENTH,
             Self::BeginIncident { .. } | Self::EndIncident(_) | Self::ConfirmRecovery => {
                 FeatureLevel::TWELFTH
             }

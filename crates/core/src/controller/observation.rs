@@ -61,6 +61,10 @@ pub struct ReportedCalls {
     pub limit: u64,
     /// The reason of the last failure.
     pub reason: Option<Arc<str>>,
+    /// The commonest status of the successes, if all were responses with a 4xx.
+    pub success_status: Option<u16>,
+    /// The status of the failures, if all have the same 4xx as their class.
+    pub failure_status: Option<u16>,
     /// The window of the policy, if it has a rate.
     pub window: Option<Window>,
     /// The option `window_per_client`.
@@ -93,8 +97,19 @@ pub struct AdaptiveCalls {
     pub routine: u64,
     /// The part of `invalid` that does not count for `max_attempts`: all of it, or none.
     pub spared: u64,
+    /// The wrong requests among the successes.
+    pub wrong_responses: Option<WrongResponses>,
     /// The option `slow_call_duration`, in milliseconds. 0: off.
     pub slow_ms: u64,
+}
+
+/// The [client errors](crate::report::ClientErrors) of an item that count as wrong requests.
+#[derive(Clone, Copy, Debug)]
+pub struct WrongResponses {
+    /// Their number.
+    pub count: u64,
+    /// Their commonest status.
+    pub status: u16,
 }
 
 /// The last observations, each with a position that only rises.

@@ -475,6 +475,7 @@ fn report_details() -> ReportDetails {
         offline: None,
         findings: Vec::new(),
         times: Default::default(),
+        client_errors: Default::default(),
     }
 }
 

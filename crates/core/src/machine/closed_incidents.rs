@@ -13,7 +13,14 @@ use crate::types::ids::{CircuitId, Name};
 
 impl Machine {
     /// Does nothing if the circuit has an incident or a mode, or if the trigger does not fit it.
-    pub(super) fn begin_closed_incident(&mut self, id: CircuitId, trigger: Trigger, service: Option<Name>) {
+    /// `status`: that of wrong requests which were no failures.
+    pub(super) fn begin_closed_incident(
+        &mut self,
+        id: CircuitId,
+        trigger: Trigger,
+        service: Option<Name>,
+        status: Option<u16>,
+    ) {
         self.change(id, |circuit, events| {
             let is_free = circuit.state == State::Closed
                 && circuit.mode() == Mode::Normal
@@ -27,12 +34,16 @@ impl Machine {
                 Trigger::WrongRequests { .. } => (EventSubkind::WrongRequestsStarted, &circuit.last_reason),
                 _ => return None,
             };
+            let (reason, failures) = match status {
+                Some(status) => (Some(format!("HTTP status {status}").into()), 0),
+                None => (reason.clone(), trigger.failures()),
+            };
             let mut event = events.next(Event {
                 subkind: Some(subkind),
-                reason: reason.clone(),
+                reason,
                 ..circuit.event(EventKind::Configured, Cause::Threshold)
             });
-            let incident = circuit.begin_incident(&event, trigger, service, 0);
+            let incident = circuit.begin_incident(&event, trigger, service, failures);
             event.details.get_or_insert_default().incident = Some(Box::new(incident));
             events.publish(event, circuit, &[]);
             Some(())

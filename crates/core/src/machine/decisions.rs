@@ -62,7 +62,7 @@ pub struct ControlledCircuit<'a> {
     pub needs_success: bool,
     /// Whether its incident is that of a rate limit, and [`Action::EndThrottling`] can end it.
     pub is_throttled: bool,
-    /// The time of the last report with a success.
+    /// The time of the last report with a success that was no wrong request.
     pub last_success_at: Option<ClusterTime>,
     /// The times in which clients could not report.
     pub stalls: &'a Stalls,
@@ -131,7 +131,7 @@ impl Machine {
             pages_for_harm: self.state.feature_level.pages_for_harm(),
             needs_success: fleet.needs_success && fleet.outage.is_some(),
             is_throttled: self.state.feature_level.ends_throttling() && circuit.is_throttled(),
-            last_success_at: circuit.last_success_at.get(),
+            last_success_at: circuit.last_served_at(),
             stalls: &self.state.stalls,
             callers: &fleet.callers,
             suspended: &fleet.suspended,
@@ -156,10 +156,19 @@ impl Machine {
             Action::FollowRelease(choice) => return self.follow_release(decision.circuit, choice),
             Action::Remember(memory) => return self.remember(decision.circuit, memory),
             Action::BeginSuspensionIncident(fleet) => {
-                return self.begin_closed_incident(decision.circuit, Trigger::Suspension(*fleet), None);
+                return self.begin_closed_incident(decision.circuit, Trigger::Suspension(*fleet), None, None);
             }
-            Action::BeginIncident { trigger, service } => {
-                return self.begin_closed_incident(decision.circuit, trigger.clone(), service.clone());
+            Action::BeginIncident {
+                trigger,
+                service,
+                status,
+            } => {
+                return self.begin_closed_incident(
+                    decision.circuit,
+                    trigger.clone(),
+                    service.clone(),
+                    *status,
+                );
             }
             Action::EndIncident(ending) => return self.end_closed_incident(decision.circuit, *ending),
             Action::EndSuspensionIncident => return self.end_closed_incident(decision.circuit, None),

@@ -294,7 +294,14 @@ impl Digest {
             fleet,
             shares,
             wrong_requests,
+            client_errors,
         } = state;
+        if let Some(totals) = client_errors {
+            self.words([micros(totals.served_at.get())]);
+            for (status, calls) in totals.counts.iter() {
+                self.words([status.into(), calls]);
+            }
+        }
         if *wrong_requests > 0 {
             self.words([*wrong_requests]);
         }

@@ -31,9 +31,9 @@ impl Machine {
         }
     }
 
-    /// The time of the last report of a circuit with a success.
+    /// The time of the last report of a circuit with a success that was no wrong request.
     pub fn last_success_at(&self, id: CircuitId) -> Option<ClusterTime> {
-        self.circuits.get(id)?.last_success_at.get()
+        self.circuits.get(id)?.last_served_at()
     }
 
     /// The circuits whose incident a controller must follow even if nobody calls them. O(n).

@@ -79,6 +79,8 @@ impl Machine {
             slow_calls: rule_state.map_or(0, |state| state.slow_calls),
             slow_failures: rule_state.map_or(0, |state| state.slow_failures),
             wrong_requests: CircuitHealth(circuit).wrong_requests(),
+            client_errors: (circuit.client_errors())
+                .map_or_else(Default::default, |totals| totals.counts.clone()),
             mode: circuit.mode_status().map(Box::new),
             incident: circuit.incident().map(Box::new),
             shedding: circuit.shedding().filter(|_| policy.adaptive),

@@ -373,6 +373,7 @@ fn item(
         offline: None,
         findings: Vec::new(),
         times: Default::default(),
+        client_errors: Default::default(),
     };
     ReportItem {
         name: name(circuit),

@@ -8,7 +8,7 @@ use brama_core::limits::{
     MAX_METADATA_VALUE_BYTES,
 };
 use brama_core::report::{
-    CallResults, FailureTimes, Load, OfflineCalls, Order, Outcome, ReportDetails, Sample,
+    CallResults, ClientErrors, FailureTimes, Load, OfflineCalls, Order, Outcome, ReportDetails, Sample,
 };
 use brama_core::types::text::cut;
 use brama_core::{Metadata, Name, Refusal, Summary};
@@ -78,6 +78,7 @@ pub fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
         facts: facts_of(item.facts),
         findings: Vec::new(),
         times: FailureTimes::default(),
+        client_errors: client_errors(&item.client_errors),
         offline: item.offline.map(|calls| {
             Box::new(OfflineCalls {
                 probe_age_ms: calls.probe_age_ms,
@@ -109,6 +110,18 @@ pub fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
         metadata: report_metadata(&item.metadata),
         details,
     })
+}
+
+/// Reads counts by status. A wrong key must not cost the outcomes of its item, so it is left out.
+pub fn client_errors(counts: &BTreeMap<String, u64>) -> ClientErrors {
+    let read = |(status, calls): (&String, &u64)| Some((ClientErrors::status_of(status)?, *calls));
+    counts.iter().filter_map(read).collect()
+}
+
+pub(super) fn client_errors_message(counts: &ClientErrors) -> BTreeMap<String, u64> {
+    (counts.iter())
+        .map(|(status, calls)| (status.to_string(), calls))
+        .collect()
 }
 
 /// Also appends the outcomes to `order`.
@@ -349,6 +362,9 @@ impl From<&ReportItem> for v1::ReportItem {
             reason: item.reason.as_deref().map(str::to_owned),
             metadata: metadata_message(&item.metadata),
             classes: details.map_or_else(BTreeMap::new, |details| classes_message(&details.classes)),
+            client_errors: details.map_or_else(BTreeMap::new, |details| {
+                client_errors_message(&details.client_errors)
+            }),
             retry_after_ms: details.and_then(|details| details.retry_after_ms),
             sample: details.and_then(|details| details.sample.as_ref().map(Into::into)),
             order: details.map_or_else(Vec::new, |details| details.order.encoded().to_vec()),

@@ -121,6 +121,7 @@ impl From<&CircuitStatus> for v1::Circuit {
             slow_calls: status.slow_calls,
             slow_failures: status.slow_failures,
             wrong_requests: status.wrong_requests,
+            client_errors: super::report::client_errors_message(&status.client_errors),
             incident: status
                 .incident
                 .as_deref()

@@ -174,6 +174,15 @@ pub(crate) async fn status(args: Status) -> CommandResult {
         totals += &format!(" ({} of them failed)", circuit.slow_failures);
     }
     print_field(&mut out, "totals", &totals)?;
+    if !circuit.client_errors.is_empty() {
+        let counts = convert::client_errors(&circuit.client_errors);
+        let statuses: Vec<_> = counts
+            .iter()
+            .map(|(status, calls)| format!("{calls} with {status}"))
+            .collect();
+        let text = format!("{} of the successes: {}", counts.total(), statuses.join(", "));
+        print_field(&mut out, "client_errors", &text)?;
+    }
     if circuit.wrong_requests > 0 {
         print_field(
             &mut out,

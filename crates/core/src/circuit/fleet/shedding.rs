@@ -150,9 +150,10 @@ impl Circuit {
         }
         // `spared` counts the errors that blame the request, such as a 404. They too show that the
         // dependency answers. They are not enough if the controller has set `needs_success`, which
-        // it does for a circuit that had regular successes before the stop.
-        let has_answer =
-            input.ended().summary.successes > 0 || (input.spared(rules) > 0 && !fleet.needs_success);
+        // it does for a circuit that had regular successes before the stop. A returned 4xx is such
+        // an answer too.
+        let has_wrong_request = input.spared(rules) > 0 || input.wrong_responses.is_some();
+        let has_answer = input.served() > 0 || (has_wrong_request && !fleet.needs_success);
         (has_answer && !is_late).then(|| self.end_outage())?
     }
 

@@ -10,6 +10,7 @@ use crate::circuit::fleet::FleetState;
 use crate::circuit::fleet::shares::Shares;
 use crate::command::query::WindowFigures;
 use crate::policy::EffectivePolicy;
+use crate::report::ClientErrors;
 use crate::types::ids::Name;
 use crate::types::time::{ClusterTime, OptionalTime};
 
@@ -43,6 +44,17 @@ pub(crate) struct RuleState {
     /// The failures that were wrong requests while the policy was adaptive.
     #[serde(with = "crate::feature_level::since_12")]
     pub(crate) wrong_requests: u64,
+    /// From the first success on that was a response with a 4xx.
+    #[serde(with = "crate::feature_level::since_14")]
+    pub(crate) client_errors: Option<Box<ClientErrorTotals>>,
+}
+
+/// What tells the [`ClientErrors`] of a circuit from its other successes.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ClientErrorTotals {
+    pub(crate) counts: ClientErrors,
+    /// The time of the last report with a success that was no wrong request.
+    pub(crate) served_at: OptionalTime,
 }
 
 /// The shares of [`RuleState::window`] and of [`RuleState::results`].

@@ -63,6 +63,7 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
             summary: Summary::of(Success),
             details: ReportDetails {
                 load: Some(load),
+                client_errors: Default::default(),
                 times: match level.has_failure_times() {
                     true => FailureTimes {
                         timed_out_after_ms: 700,

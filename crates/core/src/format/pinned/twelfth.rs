@@ -28,6 +28,7 @@ pub(super) fn batch() -> Batch {
     let begin = Action::BeginIncident {
         trigger: Trigger::WrongRequests { count: 600 },
         service: Some("billing".into()),
+        status: None,
     };
     let ends = Ending::ALL.map(|ending| Action::EndIncident(Some(ending)));
     let decisions = [begin, Action::ConfirmRecovery]

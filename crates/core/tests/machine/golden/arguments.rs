@@ -139,6 +139,7 @@ impl<'a> Arguments<'a> {
             offline: (offline != OfflineCalls::default()).then(|| Box::new(offline)),
             findings: Vec::new(),
             times: Default::default(),
+            client_errors: Default::default(),
         };
         details.judge_facts();
         Ok((details != ReportDetails::default()).then(|| Box::new(details)))

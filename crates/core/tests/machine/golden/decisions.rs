@@ -65,6 +65,7 @@ fn action(arguments: &mut Arguments<'_>, now: ClusterTime) -> Result<Action> {
         "wrong_requests" => Action::BeginIncident {
             trigger: Trigger::WrongRequests { count: 600 },
             service: None,
+            status: None,
         },
         "silence" => Action::EndIncident(Some(Ending::Silence)),
         "end_throttling" => Action::EndThrottling,

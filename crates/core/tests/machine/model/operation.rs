@@ -154,6 +154,7 @@ impl Item {
             offline: None,
             findings: Vec::new(),
             times: Default::default(),
+            client_errors: Default::default(),
         };
         (details != ReportDetails::default()).then(|| Box::new(details))
     }

@@ -301,6 +301,7 @@ impl ReferenceModel {
             mode: None,
             slow_failures: 0,
             wrong_requests: 0,
+            client_errors: Default::default(),
             incident: None,
             shedding: None,
             condition: None,

@@ -177,6 +177,7 @@ fn reports_are_converted_with_all_fields() {
         offline: None,
         findings: Vec::new(),
         times: Default::default(),
+        client_errors: Default::default(),
     };
     assert_eq!(item.details.as_deref(), Some(&details));
     assert_eq!(v1::ReportItem::from(item), super::item());
@@ -287,6 +288,7 @@ fn single_outcomes_are_converted_to_reports() {
         offline: None,
         findings: Vec::new(),
         times: Default::default(),
+        client_errors: Default::default(),
     };
     assert_eq!(batch.items[0].details.as_deref(), Some(&details));
 }
@@ -315,6 +317,7 @@ fn registrations_and_configurations_are_converted_with_all_fields() {
             actor: Some("alice".into()),
             origin: Some("deploy".into()),
             deployment: None,
+        default_deployment: None,
         };
         let Ok(Command::Register(register)) = register(request) else {
             panic!("a registration");
