@@ -7,6 +7,9 @@ import { browserPath } from "./urls.js";
 
 const TIMEOUT_MS = 10_000;
 
+/** @param {number} ms */
+export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
+
 /** A request that the node refused, or that got no answer. */
 export class RequestError extends Error {
   /**

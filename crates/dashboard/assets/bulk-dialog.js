@@ -1,17 +1,19 @@
-// Changes many circuits with one command. The dialog shows which ones before anything happens: the
-// cluster answers that, with the same rules by which it makes the change.
+// The dialog that changes many circuits. It shows which ones first, and changes only those.
 
-import { RequestError, request } from "./api.js";
 import { Badge, useHealth } from "./badge.js";
-import { commandIn, escaped } from "./commands.js";
-import { Dialog, Duration, Expiry, Field, Name, Reason, Select, why } from "./dialog.js";
+import { apply, previews } from "./bulk.js";
+import { needsAllRules } from "./class-rules.js";
+import { commandIn, isOverruled } from "./commands.js";
+import { Dialog, Duration, Expiry, Field, Name, Reason, Select, ignoreEnter, why } from "./dialog.js";
 import { counted, number, visible } from "./format.js";
+import { isListed, keyOf } from "./model.js";
 import { INHERIT, valuesOf } from "./policy.js";
-import { STATES } from "./state.js";
+import { MODES, STATES } from "./state.js";
 import { html, useEffect, useRef, useState } from "./ui.js";
 
+/** @typedef {import("./bulk.js").Target} Target */
 /** @typedef {import("./dialog.js").Done} Done */
-/** @typedef {import("./types.js").Circuit} Circuit */
+/** @typedef {import("./model.js").Query} Query */
 
 /** The actions, with the words on the button. @type {Record<string, [string, string]>} */
 const ACTIONS = {
@@ -25,89 +27,112 @@ const ACTIONS = {
   configure: ["Change the policy", "Change the policy of"],
 };
 
-/** A command selects by state. These filters of the list do not mean `closed`. @type {Record<string, string[]>} */
-const STATES_OF = { down: ["open", "half_open"], forced: [], open: ["open"], half_open: ["half_open"] };
-
 /** The pause after an input before the circuits are counted again. */
 const INPUT_PAUSE_MS = 300;
 /** The number of circuits that the dialog lists. */
 const LISTED = 100;
-const PAGE = 1_000;
-const MAX_COUNTED = 10_000;
-/** How often the dialog asks for the result of a command that takes long. */
-const MAX_ATTEMPTS = 12;
 
 /**
- * What a command would change. `count` is its number of circuits, of which `circuits` are the first.
- * @typedef {{ circuits: Circuit[], count: number, matched: number, refused: number, isComplete: boolean,
- *   problem?: string }} Preview
+ * A preview with its command. `isNarrowed`: the filter of the list has left circuits out, which the
+ * numbers of the cluster still include.
+ * @typedef {import("./bulk.js").Preview & { command: import("./bulk.js").Command, isNarrowed?: boolean,
+ *   problem?: string }} Shown
  */
 
-/** @type {Preview} */
-const NOTHING = { circuits: [], count: 0, matched: 0, refused: 0, isComplete: false };
+/** @type {Shown} */
+const NOTHING = { command: { selector: {} }, targets: [], unchanged: 0, refused: 0, removed: 0, isComplete: false };
 
-/**
- * @param {{ query: import("./model.js").Query, scopes: string[], close: (done?: Done) => void }} props
- *   `query` is what the list shows.
- */
+/** @param {{ query: Query, scopes: string[], close: (done?: Done) => void }} props `query` is what the list shows. */
 export function Bulk({ query, scopes, close }) {
   const [action, setAction] = useState("open");
-  const [preview, setPreview] = useState(NOTHING);
+  const [shown, setShown] = useState(NOTHING);
+  /** While the change is sent: the number of circuits that are done. */
+  const [progress, setProgress] = useState(/** @type {number | null} */ (null));
   /** The number of the newest input. */
   const input = useRef(0);
-  /** The command of the preview, as text. */
+  /** What the preview is for, as text. */
   const asked = useRef("");
   useEffect(() => () => void (input.current = -1), []);
 
+  const find = async (/** @type {FormData} */ form, /** @type {number} */ own) => {
+    const [command, isNarrowed] = [commandIn(form), form.has("listed")];
+    if (command.configure && (await needsAllRules(command.configure.policy))) {
+      throw new Error('Below feature level 14, this replaces all rules for classes. To do so, begin them with "none, ".');
+    }
+    // The scope has a field of its own.
+    const filter = { ...query, scope: null };
+    for await (const preview of previews(command, (circuit) => !isNarrowed || isListed(filter, circuit))) {
+      if (input.current !== own) return;
+      setShown({ ...preview, command, isNarrowed });
+    }
+  };
   const change = (/** @type {FormData} */ form) => {
-    const command = textOf(form);
-    if (command === asked.current) return;
-    asked.current = command;
+    const text = `${form.has("listed")} ${textOf(form)}`;
+    if (text === asked.current) return;
+    asked.current = text;
     input.current += 1;
     const own = input.current;
-    const show = (/** @type {Preview} */ next) => {
-      if (input.current === own) setPreview(next);
-      return input.current === own;
-    };
     setAction(String(form.get("action")));
-    setPreview((last) => ({ ...last, isComplete: false }));
+    setShown((last) => ({ ...last, isComplete: false }));
     setTimeout(() => {
-      if (input.current === own) find(form, show).catch((error) => show({ ...NOTHING, problem: error.message }));
+      if (input.current === own) find(form, own).catch((error) => input.current === own && setShown({ ...NOTHING, problem: error.message }));
     }, INPUT_PAUSE_MS);
   };
-  const submit = async (/** @type {FormData} */ form) => {
-    const { changed, refused } = await send({ ...commandIn(form), ...why(form), command_id: randomId() });
-    const others = refused > 0 ? ` ${counted(refused, "circuit")} refused the options.` : "";
-    return { text: `${counted(changed, "circuit")} changed.${others}` };
+  const submit = async (/** @type {FormData} */ form, /** @type {AbortSignal} */ closed) => {
+    const { command, targets } = shown;
+    // This page sends the commands, so leaving it would end the change halfway.
+    const askBeforeLeaving = (/** @type {Event} */ event) => event.preventDefault();
+    addEventListener("beforeunload", askBeforeLeaving, { signal: closed });
+    try {
+      await apply({ ...command, ...why(form) }, targets, closed, setProgress);
+      return resultOf(targets, action);
+    } catch (error) {
+      const text = error instanceof Error ? error.message : String(error);
+      if (!targets.some(({ result }) => result)) throw error;
+      throw new Error(`${resultOf(targets, action).text}${closed.aborted ? "" : " Confirm again to continue."} The error: ${text}`, { cause: error });
+    } finally {
+      removeEventListener("beforeunload", askBeforeLeaving);
+      setProgress(null);
+    }
   };
-  const { search, scope } = query;
-  const states = [...query.conditions, ...query.states].flatMap((each) => STATES_OF[each] ?? ["closed"]);
-  const words = search.split(/\s+/).filter(Boolean);
-  const names = words.length > 0 ? `*${words.map(escaped).join("*")}*` : "";
-  const options = scopes.map((each) => /** @type {[string, string]} */ ([`=${each}`, each === "" ? "No scope" : visible(each)]));
-  const isReady = preview.isComplete && preview.count > 0;
-  const button = `${ACTIONS[action][1]} ${isReady ? countText(preview) : "circuits"}`;
+  const { scope } = query;
+  // A link can name a scope without circuits.
+  const options = [...new Set([...scopes, ...(scope === null ? [] : [scope])])].map((each) => [`=${each}`, each === "" ? "No scope" : visible(each)]);
+  const filter = filterText(query);
+  const count = shown.targets.length;
+  const isReady = shown.isComplete && count > 0;
+  const button = progress === null ? `${ACTIONS[action][1]} ${isReady ? counted(count, "circuit") : "circuits"}` : `${number(progress)} of ${number(count)} done`;
+  const caution = isReady ? overruledText(shown.targets, action) : "";
   return html`
-    <${Dialog} title="Change several circuits" button=${button} isReady=${isReady} submit=${submit} change=${change} close=${close}>
-      <${Field} name="identifier" label="Names" defaultValue=${names} hint="* stands for any characters. Empty: all names" />
-      <${Select} name="scope" label="Scope" options=${[["all", "All scopes"], ...options]} value=${scope === null ? "all" : `=${scope}`} />
-      <${Field} name="metadata" label="Metadata" hint="Such as team=pay*, region=eu" />
-      <fieldset class="field states">
-        <legend>State</legend>
-        ${Object.entries(STATES).map(([state, text]) => html`
-          <label><input type="checkbox" name="states" value=${state} defaultChecked=${states.some((each) => each === state)} /> ${text}</label>
-        `)}
-        <label><input type="checkbox" name="forced" defaultChecked=${query.conditions.join() === "forced"} /> Only with a mode</label>
-        ${query.conditions.length > 0 && html`<small>A command selects by state and not by condition, so check the circuits below.</small>`}
-      </fieldset>
-      <${Select} name="action" label="Change" options=${Object.entries(ACTIONS).map(([each, [text]]) => [each, text])} value=${action} />
-      ${action === "open" && html`<${Expiry} />`}
-      ${["forced_open", "forced_closed", "metrics_only"].includes(action) && html`<${Duration} />`}
-      ${action === "configure" && html`<${Options} />`}
-      <${Found} ...${preview} />
+    <${Dialog} title="Change several circuits" button=${button} caution=${caution} isReady=${isReady} submit=${submit} change=${change} close=${close}>
+      <div inert=${progress !== null} onKeyDown=${ignoreEnter}>
+        ${filter && html`<p class="field"><label><input type="checkbox" name="listed" defaultChecked /> Only those of the list: <bdi>${filter}</bdi></label></p>`}
+        <${Field} name="identifier" label="Names" hint="* stands for any characters. Empty: all names" autofocus />
+        <${Select} name="scope" label="Scope" options=${[["all", "All scopes"], ...options]} value=${scope === null ? "all" : `=${scope}`} />
+        <${Field} name="metadata" label="Metadata" hint="Such as team=pay*, region=eu" />
+        <fieldset class="field states">
+          <legend>State</legend>
+          ${Object.entries(STATES).map(([state, text]) => html`<label><input type="checkbox" name="states" value=${state} /> ${text}</label>`)}
+          <label><input type="checkbox" name="forced" /> Only with a mode</label>
+        </fieldset>
+        <${Select} name="action" label="Change" options=${Object.entries(ACTIONS).map(([each, [text]]) => [each, text])} value=${action} />
+        ${action === "open" && html`<${Expiry} />`}
+        ${["forced_open", "forced_closed", "metrics_only"].includes(action) && html`<${Duration} />`}
+        ${action === "configure" && html`<${Options} />`}
+      </div>
+      <${Found} ...${shown} />
       <${Reason} />
     <//>
   `;
+}
+
+/**
+ * The filter of the list, without its scope: `"pay", down or failing`.
+ * @param {Query} query
+ */
+function filterText({ search, conditions, states }) {
+  const words = search.trim() && `"${visible(search.trim())}"`;
+  return [words, [...conditions, ...states].join(" or ").replace("_", "-")].filter(Boolean).join(", ");
 }
 
 /**
@@ -129,81 +154,70 @@ function Options() {
     ${valuesOf({ max_attempts: 0, expiry: {}, own: [] }, []).map(([subject, values], i) => html`
       <details open=${i === 0}>
         <summary>${subject}</summary>
-        ${values.map(({ option: { name, label } }) => html`<${Field} name=${name} label=${label} />`)}
+        ${values.map(({ option: { name, label } }) => html`<${Field} name=${name} label=${label} hint=${name === "classes" ? "Other classes keep their rules. 404=none removes one" : undefined} />`)}
       </details>
     `)}
   `;
 }
 
-/** @param {Preview} props */
-function Found({ circuits, count, matched, refused, isComplete, problem }) {
-  const healthOf = useHealth(circuits.map(({ name }) => name));
-  const others = matched - count - refused;
-  /** @type {unknown} */
-  let text = `${countText({ count })} would change${count > 0 ? ":" : "."}`;
+/** @param {Shown} props */
+function Found({ targets, unchanged, refused, removed, isComplete, isNarrowed, problem }) {
+  const listed = targets.slice(0, LISTED);
+  const healthOf = useHealth(listed.map(({ name }) => name));
+  let text = `${counted(targets.length, "circuit")} would change${targets.length > 0 ? ":" : "."}`;
   if (!isComplete) text = "Looking for circuits...";
-  else if (matched === 0) text = "No circuit matches.";
-  if (problem) text = problem;
+  else if (targets.length + unchanged + refused === 0) text = "No circuit matches.";
+  const notes = [
+    !isNarrowed && unchanged > 0 && `${counted(unchanged, "circuit")} that match are already so.`,
+    refused > 0 && `${isNarrowed ? "Up to " : ""}${counted(refused, "circuit")} would refuse the options, because they do not fit the others.`,
+    !isNarrowed && removed > 0 && `This leaves out ${counted(removed, "circuit")} that the cleanup has removed. The command line changes those, too.`,
+  ];
   return html`
     <section class="found">
-      <p role="status" class=${problem ? "problem" : ""}>${text}</p>
-      ${circuits.length > 0 && html`
+      <p role="status" class=${problem ? "problem" : ""}>${problem ?? text}</p>
+      ${listed.length > 0 && html`
         <ul tabindex="0" aria-label="Circuits that would change">
-          ${circuits.map(({ name, condition }) => html`<li><${Badge} condition=${healthOf(name)?.condition ?? condition} /> <${Name} name=${name} /></li>`)}
-          ${count > circuits.length && html`<li>and ${number(count - circuits.length)} more</li>`}
+          ${listed.map(({ name, condition, mode }) => html`
+            <li key=${keyOf(name)}>
+              <${Badge} condition=${healthOf(name)?.condition ?? condition} /> <${Name} name=${name} /> ${mode !== "normal" && html`<small>${MODES[mode].toLowerCase()}</small>`}
+            </li>
+          `)}
+          ${targets.length > LISTED && html`<li>and ${number(targets.length - LISTED)} more</li>`}
         </ul>
       `}
-      ${isComplete && others > 0 && html`<p><small>${counted(others, "circuit")} that match are already so.</small></p>`}
-      ${isComplete && refused > 0 && html`<p><small>${counted(refused, "circuit")} would refuse the options, because they do not fit the others.</small></p>`}
+      ${isComplete && notes.map((note) => note && html`<p><small>${note}</small></p>`)}
     </section>
   `;
 }
 
-/** @param {{ count: number }} preview */
-function countText({ count }) {
-  return count >= MAX_COUNTED ? `more than ${counted(MAX_COUNTED, "circuit")}` : counted(count, "circuit");
+/**
+ * Says of which circuits the calls do not follow the action. Empty: all do.
+ * @param {Target[]} targets
+ * @param {string} action
+ */
+function overruledText(targets, action) {
+  const { length } = targets.filter(({ mode }) => isOverruled(action, mode));
+  if (length === 0) return "";
+  return `The mode of ${counted(length, "circuit")} wins, so ${length === 1 ? "its" : "their"} calls ${action === "open" ? "still pass" : "stay stopped"}.`;
 }
 
 /**
- * Asks the cluster what a command would change, page by page.
- * @param {FormData} form
- * @param {(preview: Preview) => boolean} show Returns whether somebody still wants to know.
+ * What has happened to the circuits of a preview.
+ * @param {Target[]} targets
+ * @param {string} action
+ * @returns {Done}
  */
-async function find(form, show) {
-  const command = commandIn(form);
-  const found = { ...NOTHING };
-  let token = "";
-  do {
-    const body = { command, page_size: token === "" ? LISTED : PAGE, page_token: token, consistency: { local: true } };
-    const page = await request("POST", "/v1/bulk/preview", body);
-    if (found.circuits.length === 0) found.circuits = page.circuits.slice(0, LISTED);
-    found.count += page.circuits.length;
-    found.matched += page.matched;
-    found.refused += page.refused;
-    token = page.next_page_token;
-    found.isComplete = token === "" || found.count >= MAX_COUNTED;
-  } while (show({ ...found }) && !found.isComplete);
-}
-
-/**
- * Sends a command, and waits until all circuits have changed. A repeated command changes nothing
- * again, because its id is the same.
- * @param {object} command
- * @returns {Promise<{ changed: number, refused: number }>}
- */
-async function send(command) {
-  for (let attempt = 1; ; attempt += 1) {
-    try {
-      return await request("POST", "/v1/bulk", command);
-    } catch (error) {
-      const isUnknown = error instanceof RequestError && (error.reason ?? "OUTCOME_UNKNOWN") === "OUTCOME_UNKNOWN";
-      if (!isUnknown || attempt === MAX_ATTEMPTS) throw error;
-    }
-  }
-}
-
-/** 16 random bytes as hexadecimal digits. */
-function randomId() {
-  const digits = (/** @type {number} */ byte) => byte.toString(16).padStart(2, "0");
-  return Array.from(crypto.getRandomValues(new Uint8Array(16)), digits).join("");
+function resultOf(targets, action) {
+  const having = (/** @type {Target["result"]} */ result) => targets.filter((target) => target.result === result);
+  const note = (/** @type {Target[]} */ some, /** @type {string} */ text) => some.length > 0 && `${counted(some.length, "circuit")} ${text}.`;
+  const [changed, left] = [having("changed"), having(undefined)];
+  const warnings = [
+    overruledText(changed, action),
+    note(having("refused"), "refused the options"),
+    note(having("outdated"), "no longer matched the preview, and did not change"),
+    note(left.filter(({ id }) => id), "may have changed"),
+    note(left.filter(({ id }) => !id), "did not change, because the sending stopped"),
+  ].filter(Boolean);
+  const text = [`${counted(changed.length, "circuit")} changed.`, note(having("unchanged"), "needed no change"), ...warnings];
+  return { text: text.filter(Boolean).join(" "), kind: warnings.length > 0 ? "warning" : undefined };
 }

@@ -2,6 +2,7 @@
 
 import { circuitPath } from "./api.js";
 import { Badge } from "./badge.js";
+import { NEVER_OPENS } from "./class-rules.js";
 import { Name } from "./dialog.js";
 import { Events } from "./events.js";
 import { FLEET_INTERVAL_MS } from "./fleet.js";
@@ -9,7 +10,7 @@ import { ago, clock, counted, number, parseTime, visible } from "./format.js";
 import { GoToTime, History } from "./history.js";
 import { keyOf } from "./model.js";
 import { Past } from "./past.js";
-import { NEVER_OPENS, effectiveValues, originText } from "./policy.js";
+import { effectiveValues, originText } from "./policy.js";
 import { usePolled } from "./poll.js";
 import { ActionButtons } from "./rights.js";
 import { STATES, classFigures, failures, meaning, windowFigures } from "./state.js";

@@ -83,7 +83,7 @@ function Summary({ nodes }) {
   return html`
     <p class=${leader ? "" : "problem"}>${text}</p>
     ${problemsOf(nodes).map(({ summary, message }) => message && html`<p class="banner warning"><strong><bdi>${summary}</bdi></strong><br /><bdi>${message}</bdi></p>`)}
-    ${answering.flatMap(({ header, warnings = [] }) => warnings.map((text) => html`<p class="problem">Node ${header.node_id}: ${text}.</p>`))}
+    ${answering.flatMap(({ header, warnings }) => warnings.map((text) => html`<p class="problem">Node ${header.node_id}: ${text}.</p>`))}
     ${canUpgrade && html`<p>All nodes support feature level ${Math.min(...levels)}. <code>brama cluster upgrade</code> enables it.</p>`}
   `;
 }

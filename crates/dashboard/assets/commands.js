@@ -33,6 +33,7 @@ export function durationIn(form) {
 /**
  * The command that a form describes.
  * @param {FormData} form
+ * @returns {import("./bulk.js").Command}
  */
 export function commandIn(form) {
   return { selector: selectorIn(form), ...actionIn(form) };
@@ -78,6 +79,16 @@ function actionIn(form) {
     default:
       return { set_mode: { mode: action, duration_ms: durationIn(form) } };
   }
+}
+
+/**
+ * Whether a mode keeps a change of the state from having its effect on calls.
+ * @param {string} action Such as `open`.
+ * @param {import("./types.js").Mode} mode
+ */
+export function isOverruled(action, mode) {
+  if (action === "open") return mode === "forced_closed" || mode === "metrics_only";
+  return (action === "close" || action === "reset") && mode === "forced_open";
 }
 
 /**

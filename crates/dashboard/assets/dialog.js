@@ -1,11 +1,16 @@
 // The parts of dialogs: a form that says what will happen, and who does it and why.
 
 import { visible } from "./format.js";
-import { createContext, html, useContext, useEffect, useRef, useState } from "./ui.js";
+import { createContext, html, useContext, useEffect, useLayoutEffect, useRef, useState } from "./ui.js";
 
 /** @typedef {import("./types.js").CircuitName} CircuitName */
 
-/** @typedef {{ text: string, page?: string }} Done What was done, and the page to show then. */
+/**
+ * @typedef Done What was done.
+ * @property {unknown} text
+ * @property {string} [page] The page to show then.
+ * @property {"pending" | "warning"} [kind] The answer is still to come, or is not what was intended.
+ */
 
 /** Why the open dialog cannot send its form, if the cluster is out of reach. */
 export const OutOfReach = createContext(/** @type {string | undefined} */ (undefined));
@@ -43,6 +48,15 @@ export function Reason() {
     <${Field} name="reason" label="Reason" hint="Everybody who uses the circuit sees it" />
     <${Actor} />
   `;
+}
+
+/**
+ * Forgets the name that the user of another session has entered.
+ * @param {string} session The id of this one.
+ */
+export function forgetOtherActor(session) {
+  if ((localStorage.getItem("session") ?? "") !== session) localStorage.removeItem("actor");
+  localStorage.setItem("session", session);
 }
 
 /** The name of the user. The browser remembers it. */
@@ -94,52 +108,84 @@ export function Select({ name, label, options, value, hint }) {
 }
 
 /**
- * A dialog with a form. It stays open if the change fails, and says why.
- * @param {{ title: unknown, button: string, submit: (form: FormData) => Promise<Done>,
- *   close: (done?: Done) => void, change?: (form: FormData) => void, isReady?: boolean,
- *   children?: unknown }} props `change` gets the form when it opens, and after each input. Without
- *   `isReady`, the form cannot be sent yet.
+ * Keeps Enter in a field from sending its form.
+ * @param {KeyboardEvent} event
  */
-export function Dialog({ title, button, submit, close, change, isReady = true, children }) {
+export function ignoreEnter(event) {
+  if (event.key === "Enter" && event.target instanceof Element && event.target.matches("input, select")) event.preventDefault();
+}
+
+/**
+ * A dialog with a form. It stays open if the change fails, and says why.
+ * @param {object} props
+ * @param {unknown} props.title
+ * @param {string} props.button
+ * @param {(form: FormData, closed: AbortSignal) => Promise<Done | undefined>} props.submit
+ * @param {(done?: Done) => void} props.close Called again for an answer that comes after "Cancel".
+ * @param {(form: FormData) => void} [props.change] Gets the form when it opens, and after each input.
+ * @param {boolean} [props.isReady] Whether the form can be sent.
+ * @param {boolean} [props.onlyReads] `submit` changes nothing, and the dialog stays open after it.
+ * @param {string} [props.caution] What people must read before they confirm. It stays beside the button.
+ * @param {unknown} [props.children]
+ */
+export function Dialog({ title, button, submit, close, change, isReady = true, onlyReads = false, caution, children }) {
   const element = useRef(/** @type {HTMLDialogElement | null} */ (null));
   const [problem, setProblem] = useState("");
   const [isSending, setSending] = useState(false);
+  // Until the first input, Enter can be a repetition of the key that has opened the dialog.
+  const [hasInput, setHasInput] = useState(false);
+  const [closed] = useState(() => new AbortController());
   const obstacle = useContext(OutOfReach);
   const isBlocked = isSending || !isReady || obstacle !== undefined;
-  const onInput = () => {
+  const showForm = () => {
     const form = element.current?.querySelector("form");
     if (form) change?.(new FormData(form));
   };
+  useLayoutEffect(() => () => closed.abort(), []);
   useEffect(() => {
     const opener = document.activeElement;
     element.current?.showModal();
-    onInput();
+    showForm();
     return () => {
       if (opener instanceof HTMLElement && opener.isConnected) opener.focus();
     };
   }, []);
+  const onInput = () => {
+    setHasInput(true);
+    showForm();
+  };
+  /** For an answer after the dialog is closed. The user has moved on, so the page stays. */
+  const tell = (/** @type {Done} */ { text, kind }) => close(onlyReads ? undefined : { text: html`${title}: ${text}`, kind });
+  const cancel = () => {
+    if (isSending) tell({ text: "The change was sent already. Its result will appear here.", kind: "pending" });
+    else close();
+  };
   const onSubmit = async (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     if (isBlocked) return;
     setSending(true);
     setProblem("");
     try {
-      close(await submit(new FormData(/** @type {HTMLFormElement} */ (event.target))));
+      const done = await submit(new FormData(/** @type {HTMLFormElement} */ (event.target)), closed.signal);
+      if (done) (closed.signal.aborted ? tell : close)(done);
     } catch (error) {
-      setProblem(error instanceof Error ? error.message : String(error));
+      const text = error instanceof Error ? error.message : String(error);
+      if (closed.signal.aborted) tell({ text, kind: "warning" });
+      else setProblem(text);
     } finally {
       setSending(false);
     }
   };
   return html`
-    <dialog ref=${element} aria-labelledby="dialog-title" onClose=${() => close()}>
-      <form onSubmit=${onSubmit} onInput=${onInput}>
+    <dialog ref=${element} aria-labelledby="dialog-title" onClose=${cancel}>
+      <form onSubmit=${onSubmit} onInput=${onInput} onKeyDown=${hasInput ? undefined : ignoreEnter}>
         <h2 id="dialog-title">${title}</h2>
         ${children}
         <div class="end">
+          <p class="caution" role="status">${caution}</p>
           <p class="problem" role="alert">${problem || (obstacle && `${obstacle}.`)}</p>
           <p class="buttons">
-            <button type="button" onClick=${() => close()}>Cancel</button>
+            <button type="button" onClick=${cancel}>Cancel</button>
             <button class="primary" aria-disabled=${isBlocked}>${button}</button>
           </p>
         </div>

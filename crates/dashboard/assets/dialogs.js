@@ -2,11 +2,12 @@
 
 import { circuitPage, circuitPath, request } from "./api.js";
 import { Bulk } from "./bulk-dialog.js";
-import { durationIn, expiryIn } from "./commands.js";
+import { needsAllRules, withAllRules } from "./class-rules.js";
+import { durationIn, expiryIn, isOverruled } from "./commands.js";
 import { Actor, Dialog, Duration, Expiry, Field, Name, Reason, Select, nameText, why } from "./dialog.js";
 import { duration, parseDuration, visible } from "./format.js";
 import { TryPolicy } from "./history.js";
-import { EXPIRY, changesIn, valuesOf } from "./policy.js";
+import { EXPIRY, INHERIT, changesIn, valuesOf } from "./policy.js";
 import { MODES, STATES } from "./state.js";
 import { html, useState } from "./ui.js";
 import { ROOT } from "./urls.js";
@@ -74,12 +75,25 @@ const FORCED = [
 
 /** @typedef {{ circuit: Circuit, close: (done?: Done) => void }} CircuitProps */
 
+/**
+ * The result of a change of the state. Somebody can have set a mode while the dialog was open.
+ * @param {Circuit} circuit As it is afterwards.
+ * @param {string} action
+ * @param {string} result
+ * @returns {Done}
+ */
+function stateChanged({ name, mode }, action, result) {
+  if (!mode || !isOverruled(action, mode.mode)) return { text: `${nameText(name)} ${result}.` };
+  const text = `${nameText(name)} ${result} underneath its mode. The mode "${MODES[mode.mode].toLowerCase()}" still decides about calls.`;
+  return { text, kind: "warning" };
+}
+
 /** @param {CircuitProps} props */
 function Open({ circuit, close }) {
   const expiry = circuit.policy && EXPIRY.format(circuit.policy.expiry);
   const submit = async (/** @type {FormData} */ form) => {
-    await request("POST", circuitPath(circuit.name, "open"), { ...why(form), expiry: expiryIn(form) });
-    return { text: `${nameText(circuit.name)} is open.` };
+    const answer = await request("POST", circuitPath(circuit.name, "open"), { ...why(form), expiry: expiryIn(form) });
+    return stateChanged(answer.circuit, "open", "is open");
   };
   return html`
     <${Dialog} title=${html`Stop all calls to <${Name} name=${circuit.name} />`} button="Stop all calls" submit=${submit} close=${close}>
@@ -93,8 +107,8 @@ function Open({ circuit, close }) {
 /** @param {CircuitProps} props */
 function Close({ circuit, close }) {
   const submit = async (/** @type {FormData} */ form) => {
-    await request("POST", circuitPath(circuit.name, "close"), why(form));
-    return { text: `${nameText(circuit.name)} is closed.` };
+    const answer = await request("POST", circuitPath(circuit.name, "close"), why(form));
+    return stateChanged(answer.circuit, "close", "is closed");
   };
   return html`
     <${Dialog} title=${html`Allow calls to <${Name} name=${circuit.name} />`} button="Allow calls" submit=${submit} close=${close}>
@@ -110,8 +124,8 @@ function Close({ circuit, close }) {
 /** @param {CircuitProps} props */
 function Reset({ circuit, close }) {
   const submit = async (/** @type {FormData} */ form) => {
-    await request("POST", circuitPath(circuit.name, "reset"), why(form));
-    return { text: `${nameText(circuit.name)} is closed and has no failures.` };
+    const answer = await request("POST", circuitPath(circuit.name, "reset"), why(form));
+    return stateChanged(answer.circuit, "reset", "is closed and has no failures");
   };
   return html`
     <${Dialog} title=${html`Allow calls to <${Name} name=${circuit.name} />, and reset it`} button="Allow calls and reset" submit=${submit} close=${close}>
@@ -215,7 +229,13 @@ function Register({ close }) {
  */
 function Policy({ title, policy, own, path, close }) {
   const submit = async (/** @type {FormData} */ form) => {
-    const { changed, hidden = [] } = await request("PATCH", path(), { ...changesIn(form, own, policy), ...why(form) });
+    const changes = { ...changesIn(form, own, policy), ...why(form) };
+    if (await needsAllRules(changes.policy)) {
+      // Somebody else can have changed a rule since the dialog opened.
+      const { policy: current } = await request("GET", path());
+      Object.assign(changes, { policy: withAllRules(changes.policy, current), if_revision: current.revision });
+    }
+    const { changed, hidden } = await request("PATCH", path(), changes);
     const notes = hidden.map((/** @type {{ text: string }} */ { text }) => `${visible(text)}.`);
     const result = changed ? "The policy is changed." : "The policy has these values already.";
     return { text: (changed || notes.length === 0 ? [result, ...notes] : notes).join(" ") };
@@ -226,12 +246,21 @@ function Policy({ title, policy, own, path, close }) {
       ${valuesOf(policy, own).map(([subject, values], i) => html`
         <details open=${i === 0 || values.some(({ isOwn }) => isOwn)}>
           <summary>${subject}</summary>
-          ${values.map(({ option: { name, label }, text, isOwn }) => html`
-            <${Field} name=${name} label=${label} defaultValue=${isOwn ? text : ""} placeholder=${isOwn ? "" : text} />
-          `)}
+          ${values.map((value) => html`<${Field} name=${value.option.name} label=${value.option.label} ...${attributesOf(value)} />`)}
         </details>
       `)}
       <${Actor} />
     <//>
   `;
+}
+
+/**
+ * What the field of an option begins with.
+ * @param {import("./policy.js").Value} value
+ */
+function attributesOf({ option, text, isOwn }) {
+  if (option.name !== "classes") return isOwn ? { defaultValue: text } : { placeholder: text };
+  // One rule can be deleted only from a text that has it.
+  const hint = `Only the rules that you add, change or delete here change. "${INHERIT}" shows the rules that these hide`;
+  return { hint, placeholder: "none", defaultValue: ["none", "-"].includes(text) ? "" : text };
 }

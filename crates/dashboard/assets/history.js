@@ -3,6 +3,7 @@
 import { circuitPage, circuitPath, request } from "./api.js";
 import { RANGES, fittingRange } from "./axes.js";
 import { Chart } from "./chart.js";
+import { needsAllRules, withAllRules } from "./class-rules.js";
 import { Dialog, Field, Name, Select } from "./dialog.js";
 import { clock, counted, duration } from "./format.js";
 import { changesIn, valuesOf } from "./policy.js";
@@ -119,16 +120,12 @@ export function TryPolicy({ circuit, close }) {
   /** @type {import("./types.js").EffectivePolicy} */
   const policy = circuit.policy ?? { max_attempts: 0, expiry: {}, own: [] };
   const submit = async (/** @type {FormData} */ form) => {
-    const body = { policy: changesIn(form, []).policy, since_ms: Number(form.get("since")) };
+    const { policy: tried } = changesIn(form, []);
+    const body = { policy: (await needsAllRules(tried)) ? withAllRules(tried, policy) : tried, since_ms: Number(form.get("since")) };
     setTrial(await request("POST", circuitPath(circuit.name, "try-policy"), body));
-    return { text: "" };
-  };
-  // The dialog stays open after an answer.
-  const closeByHand = (/** @type {unknown} */ done) => {
-    if (!done) close();
   };
   return html`
-    <${Dialog} title=${html`Try a policy on <${Name} name=${circuit.name} />`} button="Try the policy" submit=${submit} close=${closeByHand}>
+    <${Dialog} title=${html`Try a policy on <${Name} name=${circuit.name} />`} button="Try the policy" submit=${submit} close=${close} onlyReads>
       <p>This shows when the circuit would have opened. It changes nothing. Empty fields stay as they are.</p>
       <${Select} name="since" label="Calls of the last" options=${PERIODS} value=${PERIODS[2][0]} />
       ${valuesOf(policy, []).map(([subject, values], i) => html`

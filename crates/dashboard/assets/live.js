@@ -11,12 +11,20 @@ export class Live {
   #port;
 
   /**
-   * @param {(update: Update) => void} receive Called at most once a frame. A hidden tab has no frames.
-   * @param {(update: Update) => void} receiveAtOnce Called for each update.
+   * @param {string} session Its id. Only the tabs of one session share a worker.
+   * @param {object} listeners
+   * @param {(update: Update) => void} listeners.receive Called at most once a frame. A hidden tab
+   *   has no frames.
+   * @param {(update: Update) => void} listeners.receiveAtOnce Called for each update.
+   * @param {() => void} listeners.onEnd Called when the worker has ended with its session.
    */
-  constructor(receive, receiveAtOnce) {
-    this.#port = startWorker();
+  constructor(session, { receive, receiveAtOnce, onEnd }) {
+    this.#port = startWorker(session);
     this.#port.onmessage = ({ data }) => {
+      if (data === "end") {
+        onEnd();
+        return;
+      }
       receiveAtOnce(data);
       if (!this.#update) {
         requestAnimationFrame(() => {
@@ -48,6 +56,16 @@ export class Live {
     this.#send({ paused });
   }
 
+  /** Ends the worker, for all of its tabs. */
+  end() {
+    this.#port.postMessage("end");
+  }
+
+  /** Takes no more updates. */
+  close() {
+    this.#port.onmessage = null;
+  }
+
   /** @param {Partial<Request>} change */
   #send(change) {
     this.#request = { ...this.#request, ...change };
@@ -55,11 +73,14 @@ export class Live {
   }
 }
 
-/** @returns {MessagePort | Worker} */
-function startWorker() {
+/**
+ * @param {string} name
+ * @returns {MessagePort | Worker}
+ */
+function startWorker(name) {
   const url = new URL("./worker.js", import.meta.url);
-  if (!("SharedWorker" in globalThis)) return new Worker(url, { type: "module" });
-  const { port } = new SharedWorker(url, { type: "module" });
+  if (!("SharedWorker" in globalThis)) return new Worker(url, { type: "module", name });
+  const { port } = new SharedWorker(url, { type: "module", name });
   port.start();
   return port;
 }

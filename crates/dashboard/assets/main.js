@@ -5,15 +5,17 @@ import { CircuitPage } from "./circuit-page.js";
 import { CircuitsPage } from "./circuits-page.js";
 import { ClientsPage, ServicePage } from "./clients-page.js";
 import { ClusterPage } from "./cluster-page.js";
-import { OutOfReach } from "./dialog.js";
+import { forgetOtherActor, OutOfReach } from "./dialog.js";
 import { ActionDialog } from "./dialogs.js";
 import { serviceText } from "./fleet.js";
 import { clock, counted, number } from "./format.js";
 import { IncidentsPage } from "./incidents-page.js";
 import { Live } from "./live.js";
+import { useNotices } from "./notices.js";
 import { Paused } from "./poll.js";
 import { Actions, outOfReach } from "./rights.js";
-import { SignedIn, SignIn, useSession } from "./sign-in.js";
+import { onSignOut, settledSession, signOut } from "./session.js";
+import { SignedIn, SignIn, useIdentity, Waiting } from "./sign-in.js";
 import { WORST_FIRST } from "./state.js";
 import { html, render, useEffect, useMemo, useState } from "./ui.js";
 import { navigate, nodePath, ROOT } from "./urls.js";
@@ -26,13 +28,58 @@ import { navigate, nodePath, ROOT } from "./urls.js";
 const PAGES = ["/", "/circuit", "/incidents", "/clients", "/service", "/cluster"];
 /** The node sends something every 5 seconds. */
 const SILENCE_MS = 8_000;
-const NOTICE_MS = 6_000;
 /** The number of problems that the banner names. */
 const NAMED_PROBLEMS = 3;
 
+const page = /** @type {HTMLElement} */ (document.getElementById("app"));
+const session = await settledSession();
+forgetOtherActor(session.id);
+let isSignedIn = session.id !== "";
+let hasEnded = false;
+/** The number of dialogs that this page has opened. */
+let dialogs = 0;
+
 /** @type {(update: Update) => void} */
 let receive = () => {};
-const live = new Live((update) => receive(update), (update) => setTitle({ alarm: alarmText(update) }));
+const live = new Live(session.id, {
+  receive: (update) => receive(update),
+  receiveAtOnce(update) {
+    if (update.connection.needsToken) isSignedIn = false;
+    setTitle({ alarm: alarmText(update) });
+  },
+  onEnd: endSession,
+});
+
+/** Ends the access of this tab, and of all that share its worker. */
+function endSession() {
+  if (hasEnded) return;
+  hasEnded = true;
+  live.end();
+  // The URL can name a circuit that the next user may not see.
+  if (isSignedIn) history.replaceState(null, "", ROOT);
+  clear(isSignedIn ? "Signed out" : "Loading...");
+  void reloadWhenAnswered();
+}
+
+/**
+ * Removes all that the page shows.
+ * @param {string} heading
+ */
+function clear(heading) {
+  live.close();
+  render(html`<${Waiting} heading=${heading} />`, page);
+  setTitle({ alarm: "", page: "" });
+}
+
+async function reloadWhenAnswered() {
+  forgetOtherActor((await settledSession()).id);
+  location.reload();
+}
+
+function signOutHere() {
+  signOut(session);
+  endSession();
+}
 
 /** The parts of the title of the tab. */
 const title = { alarm: "", page: "" };
@@ -60,8 +107,8 @@ function App() {
   const [update, setUpdate] = useState(/** @type {Update | null} */ (null));
   const [url, setUrl] = useState(location.href);
   const [pausedAt, setPausedAt] = useState(0);
-  const [action, setAction] = useState(/** @type {Action | null} */ (null));
-  const [notice, setNotice] = useState("");
+  const [dialog, setDialog] = useState(/** @type {{ id: number, action: Action } | null} */ (null));
+  const [notices, notify] = useNotices(dialog !== null);
   const [changes, setChanges] = useState(0);
   const time = useTime();
   useEffect(() => {
@@ -71,10 +118,6 @@ function App() {
     document.addEventListener("click", followLink);
     document.addEventListener("keydown", focusSearch);
   }, []);
-  useEffect(() => {
-    const timer = setTimeout(() => setNotice(""), NOTICE_MS);
-    return () => clearTimeout(timer);
-  }, [notice]);
   const { searchParams } = new URL(url);
   const pathname = nodePath(new URL(url).pathname);
   const service = searchParams.get("name") ?? "";
@@ -82,32 +125,32 @@ function App() {
     const titles = { "/circuit": searchParams.get("identifier"), "/service": serviceText(service), "/incidents": "Incidents", "/clients": "Clients", "/cluster": "Cluster" };
     setTitle({ page: /** @type {Record<string, string | null>} */ (titles)[pathname] ?? "" });
   }, [url]);
-  const session = useSession();
+  const identity = useIdentity();
   const isLost = update !== null && lost(update.connection, time);
   // A stalled cluster still tries each change, and a mode is what its operator may need most.
   const lacksMajority = update !== null && !update.connection.hasQuorum && !update.connection.isOnlyStalled;
   const cutOff = isLost ? "lost" : lacksMajority ? "minority" : undefined;
-  const actions = useMemo(() => ({ token: session?.token, cutOff, begin: setAction }), [session, cutOff]);
+  const begin = (/** @type {Action} */ action) => setDialog({ id: ++dialogs, action });
+  const actions = useMemo(() => ({ token: identity?.token, cutOff, begin }), [identity, cutOff]);
 
   const pause = () => {
     live.pause(pausedAt === 0);
     setPausedAt(pausedAt === 0 ? Date.now() : 0);
   };
-  const finish = (/** @type {Done | undefined} */ done) => {
-    setAction(null);
+  const finish = (/** @type {number} */ id, /** @type {Done | undefined} */ done) => {
+    // An answer can arrive while the next dialog is open.
+    setDialog((open) => (open?.id === id ? null : open));
     if (!done) return;
-    setNotice(done.text);
-    setChanges(changes + 1);
+    notify({ id, ...done });
+    setChanges((count) => count + 1);
     if (done.page) navigate(done.page);
   };
   const now = (pausedAt || time) + (update?.connection.clockOffset ?? 0);
   const common = { live, update, now };
-  const isDev = update?.connection.cluster?.name === "dev" && session !== null && !session.token;
+  const isDev = update?.connection.cluster?.name === "dev" && identity !== null && !identity.token;
   const scope = searchParams.get("scope");
   const name = { identifier: searchParams.get("identifier") ?? "", ...(scope !== null && { scope }) };
-  if (update?.connection.needsToken) {
-    return html`<header><a class="brand" href=${ROOT}>Brama</a></header><${SignIn} />`;
-  }
+  if (update?.connection.needsToken) return html`<${SignIn} />`;
   return html`
     <header>
       <a class="brand" href=${ROOT}>Brama</a>
@@ -118,14 +161,14 @@ function App() {
         <a href="${ROOT}clients" aria-current=${pathname === "/clients" && "page"}>Clients</a>
         <a href="${ROOT}cluster" aria-current=${pathname === "/cluster" && "page"}>Cluster</a>
       </nav>
-      <${SignedIn} session=${session} />
+      <${SignedIn} token=${identity?.token} signOut=${session.id === "" ? undefined : signOutHere} />
       <button class="pause" aria-pressed=${pausedAt !== 0} aria-label="Pause updates" onClick=${pause}>Pause<span class="wide"> updates</span></button>
     </header>
     <div role="status">
       ${pausedAt !== 0 && html`<p class="banner">Paused at ${clock(pausedAt)}.</p>`}
       ${update && html`<${Problem} connection=${update.connection} isLost=${isLost} />`}
       ${update?.connection.cluster?.warnings.map((text) => html`<p class="banner">Warning: ${text}.</p>`)}
-      ${notice && html`<p class="banner notice">${notice}</p>`}
+      ${notices}
     </div>
     ${update && !isLost && pathname !== "/cluster" && html`<${Warnings} problems=${update.problems} />`}
     <${KnownHealth.Provider} value=${{ live, health: update?.health }}>
@@ -141,7 +184,11 @@ function App() {
           <//>
         <//>
       </div>
-      ${action && html`<${OutOfReach.Provider} value=${outOfReach(cutOff, action.kind)}><${ActionDialog} action=${action} close=${finish} /><//>`}
+      ${dialog && html`
+        <${OutOfReach.Provider} key=${dialog.id} value=${outOfReach(cutOff, dialog.action.kind)}>
+          <${ActionDialog} action=${dialog.action} close=${(/** @type {Done | undefined} */ done) => finish(dialog.id, done)} />
+        <//>
+      `}
     <//>
   `;
 }
@@ -211,6 +258,11 @@ function focusSearch(event) {
   search.focus();
 }
 
-const page = /** @type {HTMLElement} */ (document.getElementById("app"));
+onSignOut(session, endSession);
+// The browser can keep a page for its back button, and the session can end meanwhile.
+if (session.id !== "") {
+  addEventListener("pagehide", ({ persisted }) => persisted && clear("Loading..."));
+  addEventListener("pageshow", ({ persisted }) => persisted && reloadWhenAnswered());
+}
 page.replaceChildren();
 render(html`<${App} />`, page);

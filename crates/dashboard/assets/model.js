@@ -2,7 +2,7 @@
 //
 // Circuits are replaced, never changed, so a copy of the table is a snapshot.
 
-import { CONDITIONS, recentIncident } from "./state.js";
+import { recentIncident } from "./state.js";
 import { NOTABLE_SHARE, shownFigures } from "./traffic.js";
 
 /** @typedef {import("./traffic.js").Traffic} Traffic */
@@ -112,8 +112,6 @@ export class Model {
    * @param {Circuit} circuit
    */
   set(circuit) {
-    // During an upgrade, a node of another version can answer.
-    if (!Object.hasOwn(CONDITIONS, circuit.condition)) circuit = { ...circuit, condition: assumedCondition(circuit) };
     const entry = this.#entries.get(keyOf(circuit.name));
     this.#counts[circuit.condition] += 1;
     if (entry) {
@@ -178,8 +176,8 @@ export class Model {
     if (circuit && event.revision <= circuit.revision) return false;
     this.set(changed(circuit ?? unknown(event.name), event));
     const hasPolicy = (event.type === "configured" && !event.shedding && !WITHOUT_POLICY.includes(event.subtype ?? "")) || event.type === "registration";
-    // The condition of an event does not cover a ramp. An older node sends none.
-    const lacksCondition = event.condition ? event.ramp_ends_at : (event.previous_state === "closed") !== (event.new_state === "closed");
+    // The condition of an event does not cover a ramp.
+    const lacksCondition = event.condition && event.ramp_ends_at;
     return !circuit || hasPolicy || Boolean(lacksCondition);
   }
 
@@ -189,8 +187,8 @@ export class Model {
    * @param {number} now Cluster time, in milliseconds.
    * @returns {Selected}
    */
-  select({ search, scope, conditions, states }, now) {
-    const words = search.toLowerCase().split(/\s+/).filter(Boolean);
+  select(query, now) {
+    const isFound = finder(query);
     const counts = noCircuits();
     const group = () => /** @type {Circuit[]} */ ([]);
     const groups = { down: group(), limited: group(), forced: group(), recovered: group(), stray: group(), healthy: group() };
@@ -200,12 +198,10 @@ export class Model {
       return figures ? figures.unsuccessful + figures.slow : 0;
     };
     for (const { circuit, text } of this.#sorted) {
-      const inScope = scope === null || scope === (circuit.name.scope ?? "");
-      if (!inScope || !words.every((word) => text.includes(word))) continue;
+      if (!isFound(circuit, text)) continue;
       const { condition } = circuit;
       counts[condition] += 1;
-      const isSelected = conditions.includes(condition) || states.some((state) => LINKED_STATES[state](circuit));
-      if (!isSelected && conditions.length + states.length > 0) continue;
+      if (!hasSelectedCondition(query, circuit)) continue;
       if (condition === "failing") failingByRank[RANK_SHARES.findIndex((share) => badShare(circuit) >= share)].push(circuit);
       else if (condition !== "healthy") groups[condition].push(circuit);
       else if (recentIncident(circuit, now)) groups.recovered.push(circuit);
@@ -241,14 +237,30 @@ export class Model {
 }
 
 /**
- * For a circuit whose node names no condition that this page knows.
+ * Whether the list shows a circuit.
+ * @param {Query} query
  * @param {Circuit} circuit
- * @returns {Condition}
  */
-function assumedCondition({ mode, state, shedding }) {
-  if (mode) return "forced";
-  if (state !== "closed") return "down";
-  return shedding ? "limited" : "healthy";
+export function isListed(query, circuit) {
+  return hasSelectedCondition(query, circuit) && finder(query)(circuit, searchText(circuit));
+}
+
+/**
+ * The test for the scope and the search of a query.
+ * @param {Query} query
+ * @returns {(circuit: Circuit, text: string) => boolean}
+ */
+function finder({ search, scope }) {
+  const words = search.toLowerCase().split(/\s+/).filter(Boolean);
+  return ({ name }, text) => (scope === null || scope === (name.scope ?? "")) && words.every((word) => text.includes(word));
+}
+
+/**
+ * @param {Query} query
+ * @param {Circuit} circuit
+ */
+function hasSelectedCondition({ conditions, states }, circuit) {
+  return conditions.length + states.length === 0 || conditions.includes(circuit.condition) || states.some((state) => LINKED_STATES[state](circuit));
 }
 
 /** @param {Circuit} circuit */

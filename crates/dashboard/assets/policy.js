@@ -1,8 +1,11 @@
 // The options of a policy: what they mean, and how people write their values.
 // docs/concepts/policies.md explains them.
 
+import { difference, NEVER_OPENS, parseRules, rulesText } from "./class-rules.js";
 import { duration, parseDuration, visible } from "./format.js";
 
+/** @typedef {import("./class-rules.js").Change} RulesChange */
+/** @typedef {import("./class-rules.js").Rules} Rules */
 /** @typedef {import("./types.js").EffectivePolicy} EffectivePolicy */
 /** @typedef {import("./types.js").Expiry} Expiry */
 /** @typedef {import("./types.js").Policy} Policy */
@@ -25,8 +28,6 @@ import { duration, parseDuration, visible } from "./format.js";
 
 /** This text removes the value of an option, so that it is inherited. */
 export const INHERIT = "inherit";
-/** `max_attempts` with this value is off. */
-export const NEVER_OPENS = 4_294_967_295;
 
 /** @type {Form} */
 const COUNT = {
@@ -100,30 +101,10 @@ const choice = (values) => ({
   example: Object.keys(values).join(" or "),
 });
 
-/** @typedef {{ max_attempts?: number, ignored?: boolean }} ClassRule */
-
-const CLASS_LIMIT = orOff(COUNT, NEVER_OPENS);
-
 /** @type {Form} */
 const CLASSES = {
-  format: (/** @type {Record<string, ClassRule>} */ classes) => {
-    const rules = Object.entries(classes);
-    const text = rules.map(([name, { ignored, max_attempts: max }]) => {
-      return `${visible(name)}=${ignored ? "ignored" : CLASS_LIMIT.format(max)}`;
-    });
-    return text.join(", ") || "none";
-  },
-  parse: (text) => {
-    /** @type {Map<string, ClassRule>} */
-    const rules = new Map();
-    for (const part of text === "none" ? [] : text.split(",")) {
-      const [, name, value] = /^\s*(.+)=\s*(\w+)\s*$/.exec(part) ?? [];
-      const max = /** @type {number | undefined} */ (CLASS_LIMIT.parse(value ?? ""));
-      if (value !== "ignored" && max === undefined) return undefined;
-      rules.set(name, value === "ignored" ? { ignored: true } : { max_attempts: max });
-    }
-    return { rules: Object.fromEntries(rules) };
-  },
+  format: (/** @type {Rules} */ rules) => rulesText({ rules }),
+  parse: parseRules,
   example: "rules such as 404=ignored, timeout=2, or none",
 };
 
@@ -212,9 +193,11 @@ export function valuesOf(policy, own) {
  * @param {Policy} policy
  */
 export function setValues(policy) {
-  const { rules: classes } = /** @type {{ rules?: object }} */ (policy.classes ?? {});
-  const options = /** @type {EffectivePolicy} */ ({ max_attempts: 0, expiry: {}, own: [], ...policy, classes });
-  return valuesOf(options, []).flatMap(([, values]) => values.filter(({ option }) => Object.hasOwn(policy, option.field)));
+  // Unlike an effective policy, it has a change of the rules for classes.
+  const { classes, ...others } = policy;
+  const all = valuesOf({ max_attempts: 0, expiry: {}, own: [], ...others }, []).flatMap(([, values]) => values);
+  const set = all.filter(({ option }) => Object.hasOwn(policy, option.field));
+  return set.map((value) => (value.option.form === CLASSES ? { ...value, text: rulesText(/** @type {RulesChange} */ (classes)) } : value));
 }
 
 /**
@@ -298,7 +281,8 @@ export function effectiveValues(policy, own) {
  * @param {FormData} form Has a text for each option; empty: inherited.
  * @param {string[]} own The names of the options that are set now.
  * @param {EffectivePolicy} [shown] What the form began with. A field that the user has left alone is no change: set
- *   by hand, it would hide later values of the code or of a file.
+ *   by hand, it would hide later values of the code or of a file. The same holds for each rule for
+ *   a class. Their field begins with all of them, also with the inherited ones.
  * @returns {{ policy: Policy, clear: string[] }}
  */
 export function changesIn(form, own, shown) {
@@ -308,6 +292,13 @@ export function changesIn(form, own, shown) {
   const clear = [];
   for (const [name, field, label, { parse, example }] of SUBJECTS.flatMap(([, options]) => options)) {
     const text = String(form.get(name) ?? "").trim();
+    if (name === "classes" && shown && text !== INHERIT) {
+      const entered = text === "" ? { rules: {} } : parseRules(text);
+      if (!entered) throw new Error(`${label}: "${text}" is not ${example}.`);
+      const change = difference(/** @type {Rules} */ (shown.classes ?? {}), entered);
+      if (change) policy[field] = change;
+      continue;
+    }
     if (initial.some((each) => each.option.name === name && each.text === text)) continue;
     const value = parse(text);
     if (text === "" || text === INHERIT) {

@@ -1,30 +1,28 @@
-// The form to sign in. The node exchanges the token for a cookie that scripts cannot read.
+// What people see of their session: the form to sign in, and who is signed in.
 
-import { problemOf, request, send } from "./api.js";
+import { request } from "./api.js";
 import { rightsText } from "./rights.js";
+import { signIn } from "./session.js";
 import { html, useEffect, useState } from "./ui.js";
 import { ROOT } from "./urls.js";
 
-/** @typedef {{ hasCookie: boolean, token?: import("./types.js").Token }} Session */
+/** @typedef {{ token?: import("./types.js").Token }} Identity */
 
-const PATH = `/ui/session?${new URLSearchParams({ path: ROOT })}`;
+function Brand() {
+  return html`<header><a class="brand" href=${ROOT}>Brama</a></header>`;
+}
 
 export function SignIn() {
   const [refusal, setRefusal] = useState("");
   const submit = async (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));
-    const body = JSON.stringify({ token: String(form.get("token")).trim() });
-    const headers = { "content-type": "application/json" };
-    try {
-      const response = await send(PATH, { method: "POST", headers, body });
-      if (response.ok) location.reload();
-      else setRefusal((await problemOf(response)).message);
-    } catch {
-      setRefusal("This node does not answer.");
-    }
+    const problem = await signIn(String(form.get("token")).trim());
+    if (problem === undefined) location.reload();
+    else setRefusal(problem);
   };
   return html`
+    <${Brand} />
     <main>
       <h1>Sign in</h1>
       <form class="sign-in" onSubmit=${submit}>
@@ -38,38 +36,34 @@ export function SignIn() {
   `;
 }
 
-/** @returns {Promise<Session>} */
-async function readSession() {
-  // Without an answer there may be a cookie.
-  const cookie = request("GET", PATH).catch(() => ({ signed_in: true }));
-  const identity = await request("GET", "/v1/identity").catch(() => undefined);
-  return { hasCookie: (await cookie).signed_in, token: identity?.name ? identity : undefined };
+/**
+ * Takes the place of a page that must be loaded again.
+ * @param {{ heading: string }} props
+ */
+export function Waiting({ heading }) {
+  return html`<${Brand} /><main><h1>${heading}</h1><p class="note">This page continues when its node answers.</p></main>`;
 }
 
 /** Who is signed in. `null` until the node has answered. */
-export function useSession() {
-  const [session, setSession] = useState(/** @type {Session | null} */ (null));
+export function useIdentity() {
+  const [identity, setIdentity] = useState(/** @type {Identity | null} */ (null));
   useEffect(() => {
-    void readSession().then(setSession);
+    const answer = request("GET", "/v1/identity").catch(() => undefined);
+    void answer.then((token) => setIdentity(token?.name ? { token } : {}));
   }, []);
-  return session;
+  return identity;
 }
 
 /**
- * The token of the user, and the button that removes the cookie.
- * @param {{ session: Session | null }} props
+ * The token of the user, and the button that ends the session.
+ * @param {Identity & { signOut?: () => void }} props Without `signOut`, there is no session.
  */
-export function SignedIn({ session }) {
-  const { hasCookie, token } = session ?? {};
-  if (!hasCookie && !token) return null;
-  const signOut = async () => {
-    await send(PATH, { method: "DELETE" });
-    location.reload();
-  };
+export function SignedIn({ token, signOut }) {
+  if (!signOut && !token) return null;
   return html`
     <span class="user">
       ${token && html`<span><bdi>${token.name}</bdi> (${rightsText(token)})</span>`}
-      ${hasCookie && html`<button class="link" onClick=${signOut}>Sign out</button>`}
+      ${signOut && html`<button class="link" onClick=${signOut}>Sign out</button>`}
     </span>
   `;
 }

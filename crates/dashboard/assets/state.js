@@ -1,7 +1,7 @@
 // Describes the condition and the state of a circuit, and its events, in words.
 
+import { NEVER_OPENS } from "./class-rules.js";
 import { clock, counted, number, percent, rate, roughly, visible } from "./format.js";
-import { NEVER_OPENS } from "./policy.js";
 
 /** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {import("./types.js").CircuitEvent} CircuitEvent */

@@ -14,7 +14,7 @@ const PROBE_MS = 5_000;
 /**
  * The clients that an event suspends.
  * @param {CircuitEvent} event
- * @param {Client[]} [clients] They name the sessions that the event does not, as before 0.9.
+ * @param {Client[]} [clients] They name the sessions that the event does not: below feature level 9, all.
  * @returns {SuspectClient[]}
  */
 export function suspectsOf({ suspects = [], suspect_clients: stored = [] }, clients = []) {

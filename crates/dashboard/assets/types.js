@@ -123,7 +123,7 @@
  * @property {Shedding} [shedding]
  * @property {Condition} [condition] That of the circuit afterwards, if the event changes it.
  * @property {string[]} [suspects] Their sessions.
- * @property {SuspectClient[]} [suspect_clients] Events of older versions lack them.
+ * @property {SuspectClient[]} [suspect_clients] From feature level 9 on.
  * @property {boolean} [verified] Whether a node has verified `actor` and `origin`.
  *
  * @typedef {{ session: string, service?: string, host?: string, pid?: number }} SuspectClient The
@@ -210,8 +210,8 @@
  * @property {string} version
  * @property {string} disk
  * @property {number} [disk_free_bytes]
- * @property {string[]} [warnings] An older node has none.
- * @property {{ kind: string, subject: string, message: string }[]} [problems] An older node has none.
+ * @property {string[]} warnings
+ * @property {{ kind: string, subject: string, message: string }[]} problems
  * @property {number} feature_level
  * @property {number} newest_feature_level
  * @property {{ node_id: number, client_address: string, away_ms?: number,

@@ -4,13 +4,17 @@
 // tabs share this worker. It also keeps the tabs responsive: it parses, searches and sorts, and
 // sends each tab only what the tab shows.
 //
-// tab -> worker: `Request`      worker -> tab: `Update`
+// A worker belongs to one session, whose id is its name. It ends with that session, and so do its
+// streams and all that it has read.
+//
+// tab -> worker: `Request` or "end"      worker -> tab: `Update` or "end"
 
-import { problemOf, readCircuit, request, RequestError, send } from "./api.js";
+import { problemOf, readCircuit, request, RequestError, send, sleep } from "./api.js";
 import { readEvents } from "./event-stream.js";
 import { keyOf, Model } from "./model.js";
 import { isOnlyStalled, problemsOf } from "./problems.js";
 import { RecentEvents } from "./recent-events.js";
+import { readSession, UNNAMED } from "./session.js";
 import { REMEMBERED_MS } from "./state.js";
 import { TRAFFIC_INTERVAL_MS, hasStall, trafficIn } from "./traffic.js";
 
@@ -64,6 +68,8 @@ const [TRAFFIC_SERIES, TRAFFIC_FIGURES] = [100, 1_000];
 /** The circuits whose condition can change without an event. */
 const UNHEALTHY = "/v1/circuits?selector.states=closed&conditions=down&conditions=limited&conditions=failing&consistency=local&page_size=1000";
 const MAX_RETRY_MS = 5_000;
+/** The pause between two questions whether the browser still has the session. */
+const SESSION_INTERVAL_MS = 2_000;
 /** The pause between two requests for the status of all nodes, and for traffic that only titles show. */
 const SLOW_INTERVAL_MS = 10_000;
 /** The most incidents that are read at the start. Later ones come with events. */
@@ -95,9 +101,6 @@ const HISTORY = [
   "shadow_reset",
 ];
 
-/** @param {number} ms */
-const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
-
 let model = new Model();
 /** @type {string[]} */
 let scopes = [];
@@ -105,6 +108,8 @@ let scopes = [];
 let connection = { status: "connecting", hasQuorum: true, clockOffset: 0 };
 /** @type {Set<Tab>} */
 const tabs = new Set();
+/** Empty until the circuits have arrived once. */
+let clusterId = "";
 /** The circuits that tabs show, by key. @type {Map<string, Details>} */
 const shown = new Map();
 /** Whether the model has the traffic of each circuit that has some. */
@@ -129,7 +134,7 @@ class Tab {
   /** @param {MessagePort} port */
   constructor(port) {
     this.port = port;
-    port.onmessage = ({ data }) => this.#receive(data);
+    port.onmessage = ({ data }) => (data === "end" ? endWorker() : this.#receive(data));
   }
 
   get isVisible() {
@@ -326,6 +331,7 @@ async function follow() {
       problem = error instanceof RequestError ? error.message : undefined;
       needsToken = error instanceof RequestError && error.reason === "UNAUTHENTICATED";
     }
+    if (needsToken && clusterId !== "") endWorker();
     if (needsToken) setConnection({ status: "lost", problem, needsToken });
     // A node also ends streams that can continue at once. The connection is lost if that fails.
     if (retryMs > 0) setConnection({ status: "lost", problem });
@@ -335,10 +341,26 @@ async function follow() {
   isFollowing = false;
 }
 
+/** Ends this worker when the browser has another session or none, or when the session expires. */
+async function followSession() {
+  let endsAt = Infinity;
+  for (;;) {
+    const found = await readSession().catch(() => undefined);
+    const isSame = !found || found.id === self.name || (found.id === UNNAMED && self.name !== "");
+    endsAt = found?.endsAt ?? endsAt;
+    // Cluster time is known only after the circuits have arrived.
+    if (!isSame || (clusterId !== "" && clusterTime() >= endsAt)) endWorker();
+    await sleep(SESSION_INTERVAL_MS);
+  }
+}
+
+function endWorker() {
+  for (const { port } of tabs) port.postMessage("end");
+  self.close();
+}
+
 /** Ends the stream, which then starts again with all circuits. */
 let reload = () => {};
-
-let clusterId = "";
 
 /**
  * Reads all circuits, and then their events, until the connection ends.
@@ -406,7 +428,7 @@ async function resume(id) {
   /** @type {import("./types.js").NodeStatus["members"]} */
   const members = status.members;
   const others = members.filter((member) => member.node_id !== nodeId).map((member) => member.client_address);
-  setConnection({ cluster: { name: status.cluster_name, nodeId, others, warnings: status.warnings ?? [] } });
+  setConnection({ cluster: { name: status.cluster_name, nodeId, others, warnings: status.warnings } });
 }
 
 /**
@@ -538,6 +560,8 @@ async function readAgain(name) {
   if (circuit && circuit.revision >= (model.get(name)?.revision ?? Infinity)) model.set(circuit);
   updateTabs();
 }
+
+void followSession();
 
 // Browsers without shared workers start one worker for each tab.
 const scope = /** @type {any} */ (globalThis);

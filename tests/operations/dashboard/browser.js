@@ -12,11 +12,14 @@ const OFFLINE = ["--disable-quic", "--disable-background-networking", "--disable
 
 const AXE = readFileSync(new URL("./node_modules/axe-core/axe.min.js", import.meta.url), "utf8");
 
-/** @param {string[]} [flags] */
-export function startBrowser(flags = []) {
+/**
+ * @param {string[]} [flags]
+ * @param {string[]} [without] Flags that Playwright would set.
+ */
+export function startBrowser(flags = [], without = []) {
   const executablePath = process.env.CHROMIUM;
   if (!executablePath) throw new Error("set CHROMIUM to the path of Chromium, or use tests/operations/dashboard/run");
-  return chromium.launch({ executablePath, args: ["--disable-gpu", "--no-first-run", ...OFFLINE, ...flags] });
+  return chromium.launch({ executablePath, args: ["--disable-gpu", "--no-first-run", ...OFFLINE, ...flags], ignoreDefaultArgs: without });
 }
 
 /**
@@ -29,6 +32,19 @@ export async function keepPicture(page, name) {
   if (!folder) return;
   await mkdir(folder, { recursive: true });
   await page.screenshot({ path: join(folder, `${name}.png`) });
+}
+
+/**
+ * Like `keepPicture`, on a phone and on a laptop.
+ * @param {import("playwright-core").Page} page
+ * @param {string} name
+ */
+export async function keepPictures(page, name) {
+  if (!process.env.SCREENSHOTS) return;
+  for (const screen of [{ width: 400, height: 740 }, { width: 1280, height: 800 }]) {
+    await page.setViewportSize(screen);
+    await keepPicture(page, `${name}-${screen.width}`);
+  }
 }
 
 /**

@@ -1,6 +1,6 @@
 // Nodes as processes of `brama`, and requests to them.
 
-import { spawn } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { randomInt } from "node:crypto";
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
@@ -9,6 +9,7 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
 
 /** How long a test waits for what must happen. */
 export const PATIENCE_MS = 40_000;
@@ -45,7 +46,8 @@ export class Cluster {
   /**
    * Starts three nodes, or `size` of them, and waits until they are ready.
    * @param {(id: number) => Special} [special]
-   * @param {{ elections?: boolean, size?: number }} [options]
+   * @param {{ elections?: boolean, size?: number, backup?: string }} [options] A single node can
+   *   begin with a `backup`.
    */
   static async start(special = () => ({}), options = {}) {
     const folder = await mkdtemp(join(tmpdir(), "brama-dashboard-"));
@@ -59,6 +61,7 @@ export class Cluster {
       const { flags: more = [], prefix = [], variables } = special(id);
       return { id, url: `http://${client}`, command: [...prefix, binary(), ...flags, ...more], variables };
     });
+    if (options.backup) await promisify(execFile)(binary(), ["restore", options.backup, ...nodes[0].command.slice(2)]);
     const cluster = new Cluster(folder, nodes, options);
     for (const node of nodes) cluster.begin(node);
     await Promise.all(nodes.map((node) => cluster.ready(node)));

@@ -78,7 +78,7 @@ test("the time of an event leads to that time, and back", async () => {
   await page.getByRole("button", { name: "Stop all calls..." }).waitFor();
 });
 
-test("an event of an older version gets its host from the clients", async () => {
+test("an event of feature level 8 gets its host from the clients", async () => {
   await page.route(/\/history\?/, async (route) => {
     const json = await (await route.fetch()).json();
     for (const event of json.events) delete event.suspect_clients;

@@ -219,6 +219,12 @@ test("server-sent events can arrive in any pieces", async () => {
   }
 });
 
+test("a change of the rules for classes says whether the others stay", () => {
+  const rules = { 404: { ignored: true } };
+  const change = { before: { classes: { rules, replace: true } }, after: { classes: { rules, remove: ["503"] } } };
+  assert.equal(changeText(change), "classes from only 404=ignored to 404=ignored, 503=none");
+});
+
 test("a change of a policy has old and new values", () => {
   const change = { before: { max_attempts: 5 }, after: { max_attempts: 3, window: { calls: 2 } } };
   assert.equal(changeText(change), "max_attempts from 5 to 3, window from inherited to 2 calls");
@@ -270,13 +276,6 @@ test("a condition that changes without an event comes from the node's list, unle
   model.settle([circuit("c", { condition: "limited", shedding: {} })], 12);
   assert.equal(conditions(), "healthy healthy limited healthy down");
   assert.deepEqual(model.counts, model.select(ALL, NOW).counts);
-});
-
-test("a circuit of an older node stays in the list, and is read again when it closes", () => {
-  const model = new Model();
-  model.set(circuit("a", { condition: undefined, state: "open" }));
-  assert.equal(model.counts.down, 1);
-  assert.equal(model.apply(event("a", "circuit_closed", { revision: 2, generation: 2, previous_state: "open" })), true);
 });
 
 test("an incident lasts through failed probes", () => {

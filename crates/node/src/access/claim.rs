@@ -3,13 +3,16 @@
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, COOKIE};
 
+use brama_core::ClusterTime;
 use brama_core::command::ClusterId;
 use brama_tls::Subject;
 
 use super::session;
+use crate::security::token;
 
-/// The cookie that nodes up to Brama 0.6 set. It contains a token.
-pub(crate) const TOKEN_COOKIE: &str = "brama_token";
+/// With the id of a session, the name of the cookie that marks it as signed out. The dashboard sets
+/// that cookie itself, so signing out also works while no node answers.
+const SIGNED_OUT_PREFIX: &str = "brama_signed_out_";
 
 /// The credential of a request, before it is checked.
 #[derive(Clone, Copy)]
@@ -30,13 +33,10 @@ impl<'a> Claim<'a> {
         let session = || {
             // A node without a cluster must not take somebody who has signed in for nobody.
             let prefix = cluster().map_or(session::COOKIE_PREFIX.to_owned(), session::cookie_name);
-            let (_, value) = cookies(headers).find(|(name, _)| name.starts_with(&prefix))?;
-            Some(Self::Session(value))
+            let cookie = SessionCookie::in_headers(headers, &prefix)?;
+            (!cookie.is_signed_out(headers)).then_some(Self::Session(cookie.0))
         };
-        bearer(headers)
-            .map(Self::Token)
-            .or_else(session)
-            .or_else(|| token_cookie(headers).map(Self::Token))
+        bearer(headers).map(Self::Token).or_else(session)
     }
 
     /// The message for a caller that the cluster does not know.
@@ -67,9 +67,30 @@ fn bearer(headers: &HeaderMap) -> Option<&str> {
     })
 }
 
-/// The value of [`TOKEN_COOKIE`].
-pub(crate) fn token_cookie(headers: &HeaderMap) -> Option<&str> {
-    cookies(headers).find_map(|(name, value)| (name == TOKEN_COOKIE).then_some(value))
+/// The value of the dashboard's cookie, valid or not.
+#[derive(Clone, Copy)]
+pub(crate) struct SessionCookie<'a>(&'a str);
+
+impl<'a> SessionCookie<'a> {
+    /// The first cookie whose name begins with `prefix`.
+    pub(crate) fn in_headers(headers: &'a HeaderMap, prefix: &str) -> Option<Self> {
+        cookies(headers).find_map(|(name, value)| name.starts_with(prefix).then_some(Self(value)))
+    }
+
+    /// Differs for each sign-in. It gives no access, so scripts may know it.
+    pub(crate) fn id(self) -> String {
+        hex::encode(&token::hash(self.0)[..8])
+    }
+
+    /// The end of the session, as the value states it.
+    pub(crate) fn ends_at(self) -> Option<ClusterTime> {
+        session::Sealed::parse(self.0).map(|sealed| sealed.ends_at)
+    }
+
+    fn is_signed_out(self, headers: &HeaderMap) -> bool {
+        let id = self.id();
+        cookies(headers).any(|(name, _)| name.strip_prefix(SIGNED_OUT_PREFIX) == Some(&id))
+    }
 }
 
 /// Names and values. Cookies of other programs on the same host may contain any bytes.

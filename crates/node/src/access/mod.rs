@@ -29,7 +29,7 @@ pub(crate) use self::caller::{
     Caller, authorize, check_circuit, current, includes, is_public, limited, limited_rights, may_operate,
     stream_permit, token,
 };
-pub(crate) use self::claim::{TOKEN_COOKIE, token_cookie};
+pub(crate) use self::claim::SessionCookie;
 pub(crate) use self::control::AccessControl;
 pub(crate) use self::origin::{Origin, run_from};
 pub(crate) use self::owner::write_owner_token;

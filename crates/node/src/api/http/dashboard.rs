@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::Router;
 use axum::extract::Path;
 use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY};
-use axum::http::{HeaderMap, HeaderName, StatusCode};
+use axum::http::{HeaderName, StatusCode};
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
@@ -22,16 +22,12 @@ const SECURITY_POLICY: &str =
 
 /// `access`: `None` if nobody has to sign in.
 pub(crate) fn router(guard: Guard, access: Option<Arc<AccessControl>>) -> Router {
-    let page = async |request: HeaderMap| {
+    let page = async || {
         let headers = [
             (CONTENT_TYPE, "text/html; charset=utf-8"),
             (CACHE_CONTROL, "no-store"),
         ];
-        (
-            headers,
-            session::remove_token_cookie(&request),
-            brama_dashboard::page(),
-        )
+        (headers, brama_dashboard::page())
     };
     let mut router = Router::new()
         .route("/ui/{folder}/{*name}", get(file))

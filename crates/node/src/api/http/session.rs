@@ -2,7 +2,7 @@
 //!
 //! | `/ui/session` | effect |
 //! | --- | --- |
-//! | `GET` | says whether the browser has the cookie |
+//! | `GET` | says whether the browser is signed in, and the id and the end of its cookie |
 //! | `POST` | sets it |
 //! | `DELETE` | removes it |
 //!
@@ -13,15 +13,15 @@ use std::sync::Arc;
 
 use axum::extract::{DefaultBodyLimit, FromRequest as _, Request, State};
 use axum::http::header::{CACHE_CONTROL, ORIGIN, SET_COOKIE};
-use axum::http::{HeaderMap, HeaderName, StatusCode};
-use axum::response::{AppendHeaders, IntoResponse as _, Response};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::guard::Guard;
-use crate::access::{self, AccessControl, TOKEN_COOKIE};
+use crate::access::{self, AccessControl, SessionCookie};
 use crate::errors;
 use crate::errors::problem::Problem;
 use crate::server::request_body::BODY_TIMEOUT;
@@ -58,18 +58,19 @@ pub(super) fn router(guard: Guard, access: Option<Arc<AccessControl>>) -> Router
 }
 
 async fn show(State(sessions): State<Sessions>, headers: HeaderMap) -> Response {
-    let signed_in = sessions.access.is_some_and(|access| access.has_session(&headers));
-    (
-        [(CACHE_CONTROL, "no-store")],
-        Json(json!({ "signed_in": signed_in })),
-    )
-        .into_response()
+    let access = sessions.access.as_deref();
+    let cookie = access.and_then(|access| SessionCookie::in_headers(&headers, &access.cookie_name().ok()?));
+    let session = json!({
+        "signed_in": access.is_some_and(|access| access.has_session(&headers)),
+        "id": cookie.map(SessionCookie::id),
+        "ends_at_ms": cookie.and_then(SessionCookie::ends_at).map(|end| end.as_micros() / 1000),
+    });
+    ([(CACHE_CONTROL, "no-store")], Json(session)).into_response()
 }
 
 async fn sign_in(State(sessions): State<Sessions>, request: Request) -> Result<Response, Problem> {
     let access = sessions.access_for(&request)?;
     let attributes = attributes(&request)?;
-    let removal = remove_token_cookie(request.headers());
     let body = tokio::time::timeout(BODY_TIMEOUT, Json::from_request(request, &())).await;
     let body =
         body.map_err(|_| Problem::new(StatusCode::REQUEST_TIMEOUT, "the body did not arrive in time"))?;
@@ -77,18 +78,13 @@ async fn sign_in(State(sessions): State<Sessions>, request: Request) -> Result<R
     let (value, lifetime) = access.sign_in(&token).await?;
     let (name, seconds) = (access.cookie_name()?, lifetime.as_secs());
     let cookie = format!("{name}={value}; Max-Age={seconds}; {attributes}");
-    Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)], removal).into_response())
+    Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]).into_response())
 }
 
 async fn sign_out(State(sessions): State<Sessions>, request: Request) -> Result<Response, Problem> {
     let name = sessions.access_for(&request)?.cookie_name()?;
     let cookie = format!("{name}=; Max-Age=0; {}", attributes(&request)?);
-    Ok((
-        StatusCode::NO_CONTENT,
-        [(SET_COOKIE, cookie)],
-        remove_token_cookie(request.headers()),
-    )
-        .into_response())
+    Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]).into_response())
 }
 
 impl Sessions {
@@ -116,10 +112,4 @@ fn attributes(request: &Request) -> Result<String, Problem> {
         || origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https://"));
     let secure = if is_encrypted { "; Secure" } else { "" };
     Ok(format!("Path={path}; HttpOnly; SameSite=Strict{secure}"))
-}
-
-/// Removes the cookie in which earlier versions stored the token itself, if the browser has it.
-pub(super) fn remove_token_cookie(headers: &HeaderMap) -> AppendHeaders<Option<(HeaderName, String)>> {
-    let removal = |_| (SET_COOKIE, format!("{TOKEN_COOKIE}=; Max-Age=0; Path=/"));
-    AppendHeaders(access::token_cookie(headers).map(removal))
 }

@@ -59,20 +59,38 @@ async fn a_session_is_no_token_and_works_on_all_nodes_until_its_token_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_mark_signs_out_its_own_session_and_no_other() {
+    let cluster = SecureCluster::one_node("required", "").await;
+    let token = cluster.cluster.certificates().first_token();
+    let (first, second) = (sign_in(&cluster, token).await.0, sign_in(&cluster, token).await.0);
+    let session = async |headers: &str| cluster.send(0, headers, "GET /ui/session").await.json();
+    let before = session(&format!("Cookie: {first}")).await;
+    assert_eq!(before["signed_in"], true);
+    let mark = format!("brama_signed_out_{}=1", before["id"].as_str().unwrap());
+
+    let marked = format!("Cookie: {first}; {mark}");
+    cluster.send(0, &marked, READ).await.expect(401);
+    let after = session(&marked).await;
+    assert_eq!(after["signed_in"], false);
+    assert_eq!(after["id"], before["id"]);
+    let other = format!("Cookie: {mark}; {second}");
+    cluster.send(0, &other, READ).await.expect(200);
+    assert_ne!(session(&other).await["id"], before["id"]);
+    cluster.cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn authentication_follows_the_rules_of_http_and_refusals_are_counted() {
     let cluster = SecureCluster::one_node("required", "").await;
     let token = cluster.cluster.certificates().first_token();
-    let old_cookie = format!("{BASIC}\nCookie: brama_token={token}");
     for headers in [
         &format!("Authorization: bEARER  {token}"),
         &format!("{BASIC}\n{}", bearer(token)),
-        &old_cookie,
     ] {
         cluster.send(0, headers, READ).await.expect(200);
     }
-    let page = cluster.send(0, &old_cookie, "GET /").await;
-    assert_eq!(page.header("set-cookie"), Some("brama_token=; Max-Age=0; Path=/"));
-    for headers in ["", BASIC, &bearer("brama_first_00")] {
+    let in_cookie = format!("Cookie: brama_token={token}");
+    for headers in ["", BASIC, &bearer("brama_first_00"), &in_cookie] {
         let answer = cluster.send(0, headers, READ).await.expect(401);
         assert_eq!(answer.header("www-authenticate"), Some(r#"Bearer realm="brama""#));
     }
@@ -84,7 +102,7 @@ async fn authentication_follows_the_rules_of_http_and_refusals_are_counted() {
     cluster.send(0, &slow, "GET /v1/tokens").await.expect(403);
     while cluster.send(0, &slow, READ).await.status == 200 {}
     for (reason, count) in [
-        ("UNAUTHENTICATED", 3),
+        ("UNAUTHENTICATED", 4),
         ("PERMISSION_DENIED", 1),
         ("OVERLOADED", 1),
     ] {
