@@ -136,8 +136,9 @@ fn value(config: &Config, key: &str) -> Option<String> {
         _ => {
             let name = key.strip_prefix("defaults.")?;
             let option = OPTIONS.iter().find(|option| option.name == name)?;
-            let all = EffectivePolicy::default().all_values().overlaid(policy);
-            Some(option_text(option.kind, option.value(&all)?, ms))
+            let built_in = EffectivePolicy::default().all_values();
+            let value = option.value(policy).or(option.value(&built_in))?;
+            Some(option_text(option.kind, value, ms))
         }
     }
 }

@@ -485,7 +485,7 @@ fn a_file_is_read_as_editors_save_it_or_its_error_names_the_cause() {
         assert_eq!(read(&bytes).as_ref(), Ok(&expected));
     }
     for (bytes, line, cause) in [
-        (&utf16(MINIMAL)[..], "line 1", "UTF-16 without a byte order mark"),
+        (&utf16("[node]")[..], "line 1", "UTF-16 without a byte order mark"),
         (b"[node]\r# caf\xe9", "line 2", "Latin-1"),
         (
             "[node]\nid =\u{a0}1".as_bytes(),
