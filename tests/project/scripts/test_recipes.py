@@ -1,4 +1,4 @@
-"""The page about queues shows the code that tests/integrations/queues and clients/java/kafka run."""
+"""The page about queues shows the code that the tests of queues and clients/java/kafka run."""
 
 import re
 from pathlib import Path

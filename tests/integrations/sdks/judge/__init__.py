@@ -1,1 +1,1 @@
-"""Calls a local server with real SDKs through each client. See tests/integrations/sdks/README.md."""
+"""Calls a local server with real SDKs through each client. See ../README.md."""
