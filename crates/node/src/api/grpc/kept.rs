@@ -71,7 +71,12 @@ impl Api {
         bulk: &Bulk,
         deadline: Instant,
     ) -> Result<BTreeSet<CircuitName>, Status> {
-        if !decides_calls(&bulk.action) || !self.replica.read(Machine::has_removed_circuits) {
+        // The dashboard sends a command for each circuit. These must not wait for a silent node.
+        let name = bulk.selector.only_name();
+        let may_match = |machine: &Machine| {
+            machine.has_removed_circuits() && name.is_none_or(|name| machine.circuit_id(&name).is_none())
+        };
+        if !decides_calls(&bulk.action) || !self.replica.read(may_match) {
             return Ok(BTreeSet::new());
         }
         let question = v1::NodeClientsRequest {
