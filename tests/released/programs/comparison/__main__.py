@@ -9,7 +9,7 @@ from pathlib import Path
 from subprocess import CalledProcessError
 from time import monotonic
 
-from compare import COMMITS
+from compare import COMMIT, RELEASE
 from conformance.cluster import Cluster
 
 from .builds import PROGRAMS, build, git
@@ -29,10 +29,9 @@ _ADVICE = f"Mend or explain each difference, and remove unused explanations: see
 
 def kinds_since(commit: str) -> list[Kind]:
     full = git("rev-parse", "--verify", f"{commit}^{{commit}}").decode()
-    for version, release in COMMITS.items():
-        path = PROGRAMS.parent / release / "exceptions/differences.ini"
-        if full.startswith(release) and path.exists():
-            return parse_kinds(path.read_text(), Path("CHANGELOG.md").read_text(), version)
+    path = PROGRAMS.parent / COMMIT / "exceptions/differences.ini"
+    if full.startswith(COMMIT) and path.exists():
+        return parse_kinds(path.read_text(), Path("CHANGELOG.md").read_text(), RELEASE)
     return []
 
 
