@@ -66,7 +66,7 @@ async fn a_token_registers_no_more_than_its_limit_through_any_node() {
     let operator = bearer(&cluster.new_token(0, operator).await);
     let unregister = r#"POST /v1/bulk {"selector":{"scope":"batch*"},"unregister":{}}"#;
     cluster.send(0, &jobs, unregister).await.expect(403);
-    let of_all = r#"POST /v1/bulk {"unregister":{}}"#;
+    let of_all = r#"POST /v1/bulk {"selector":{},"unregister":{}}"#;
     cluster.send(0, &operator, of_all).await.expect(403);
     let removed = cluster.send(0, &operator, unregister).await.expect(200);
     assert_eq!(removed.json()["changed"], 3);
