@@ -18,6 +18,7 @@ async fn replica(endpoints: Vec<String>, phase: Arc<AtomicU8>) {
     let client = settings
         .timeout(TIMEOUT)
         .unreachable_after(TIMEOUT)
+        .reasons(brama_client::Reasons::Text)
         .connect()
         .await
         .unwrap();
