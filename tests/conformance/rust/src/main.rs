@@ -254,6 +254,10 @@ fn create(settings: &Settings, seen: &SharedSeen) -> Fallible<Client> {
             Some("reject") => OnUnreachable::Reject,
             _ => OnUnreachable::LocalBreaker,
         });
+    // The scenarios look for the text of an error, unless they set the variable.
+    if std::env::var_os("BRAMA_REASONS").is_none() {
+        builder = builder.reasons(brama_client::Reasons::Text);
+    }
     if let Some(ms) = settings.report_interval_ms {
         builder = builder.report_interval(Duration::from_millis(ms));
     }
