@@ -25,10 +25,17 @@ pub(super) struct Backoff {
 /// Why the circuit admits only some calls. A backoff applies only while its cause stays the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
-    HalfOpen { generation: u64 },
-    Stop { generation: u64 },
+    HalfOpen {
+        generation: u64,
+    },
+    Stop {
+        generation: u64,
+    },
     /// The offline breaker with this number is half-open.
-    OfflineBreaker { number: u64, generation: u64 },
+    OfflineBreaker {
+        number: u64,
+        generation: u64,
+    },
 }
 
 enum Outlook {
