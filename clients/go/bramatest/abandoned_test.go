@@ -76,14 +76,22 @@ func TestOnlyACallThatHangsIsATimeoutWhenItIsCancelled(t *testing.T) {
 		"after a long outage": {quick, 0, func(c *brama.Circuit) { time.Sleep(hour); hang(c)() }, 1},
 		"a body that hangs":   {quick, 0, func(c *brama.Circuit) { leaveDownload(c, hour) }, 1},
 		"a group":             {quick, 0, func(c *brama.Circuit) { together(hang(c), hang(c), hang(c)) }, 1},
-		"no success yet":      {0, 0, func(c *brama.Circuit) { hang(c)() }, 0},
-		"a short wait":        {quick, 0, func(c *brama.Circuit) { leave(c, hour, 200*time.Millisecond) }, 0},
-		"a long call":         {time.Second, 0, func(c *brama.Circuit) { hang(c)() }, 0},
-		"a hedged call":       {quick, 0, func(c *brama.Circuit) { together(hang(c), func() { leave(c, quick, hour) }) }, 0},
-		"a flowing body":      {quick, 0, func(c *brama.Circuit) { leaveDownload(c, 100*time.Millisecond) }, 0},
-		"a slow body":         {quick, 0, func(c *brama.Circuit) { leaveDownload(c, 600*time.Millisecond) }, 0},
-		"a drop limit":        {quick, time.Minute, func(c *brama.Circuit) { hang(c)() }, 0},
-		"no drop limit":       {quick, brama.Off, func(c *brama.Circuit) { hang(c)() }, 0},
+		"near a long success": {700 * time.Millisecond, 0, func(c *brama.Circuit) { hang(c)(); hang(c)(); hang(c)() }, 2},
+		"polls, one by one": {quick, 0, func(c *brama.Circuit) {
+			var polls []func()
+			for index := range time.Duration(5) {
+				polls = append(polls, func() { leave(c, hour, time.Second+index*100*time.Millisecond) })
+			}
+			together(polls...)
+		}, 1},
+		"no success yet": {0, 0, func(c *brama.Circuit) { hang(c)() }, 0},
+		"a short wait":   {quick, 0, func(c *brama.Circuit) { leave(c, hour, 200*time.Millisecond) }, 0},
+		"a long call":    {time.Second, 0, func(c *brama.Circuit) { hang(c)() }, 0},
+		"a hedged call":  {quick, 0, func(c *brama.Circuit) { together(hang(c), func() { leave(c, quick, hour) }) }, 0},
+		"a flowing body": {quick, 0, func(c *brama.Circuit) { leaveDownload(c, 100*time.Millisecond) }, 0},
+		"a slow body":    {quick, 0, func(c *brama.Circuit) { leaveDownload(c, 600*time.Millisecond) }, 0},
+		"a drop limit":   {quick, time.Minute, func(c *brama.Circuit) { hang(c)() }, 0},
+		"no drop limit":  {quick, brama.Off, func(c *brama.Circuit) { hang(c)() }, 0},
 	} {
 		for _, adaptive := range []brama.Switch{0, brama.On} {
 			synctest.Test(t, func(t *testing.T) {

@@ -41,6 +41,19 @@ test("of the calls that their callers leave, only those count that have hung", a
     "a stream that hangs": [QUICK, (c) => leaveStream(c, [10, 10, HANG]), 1],
     "a body that hangs": [QUICK, (c) => leaveDownload(c, HANG), 1],
     "a group": [QUICK, (c) => Promise.all([1, 2, 3].map(() => leave(c, HANG))), 1],
+    "near a long success": [
+      700,
+      (c) =>
+        leave(c, HANG)
+          .then(() => leave(c, HANG))
+          .then(() => leave(c, HANG)),
+      2,
+    ],
+    "polls, one by one": [
+      QUICK,
+      (c) => Promise.all([0, 1, 2, 3, 4].map((index) => leave(c, HANG, 1000 + 100 * index))),
+      1,
+    ],
     "no success yet": [0, (c) => leave(c, HANG), 0],
     "a short wait": [QUICK, (c) => leave(c, HANG, 200), 0],
     "a long call": [900, (c) => leave(c, HANG), 0],

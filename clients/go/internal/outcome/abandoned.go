@@ -12,6 +12,8 @@ import (
 
 const (
 	shortestHang = 250 * time.Millisecond
+	// Equal timeouts can differ by a tenth, and by this time.
+	patienceMargin = 100 * time.Millisecond
 	// The longest success is remembered for one to two of these periods.
 	normalPeriod = 10 * time.Minute
 	// Calls that are cancelled within this time after one that has counted belong to its group.
@@ -36,6 +38,9 @@ type HangRule struct {
 	// It is 0 before the first success. Only a success begins a period, so an outage erases none.
 	periodUntil base.Instant
 	groupUntil  base.Instant
+	// The longest abandoned call since the last success, or 0, and when it was cancelled.
+	patience   time.Duration
+	patienceAt base.Instant
 }
 
 // NoteSuccess takes the duration of a call that has succeeded at now.
@@ -43,14 +48,25 @@ func (h *HangRule) NoteSuccess(took time.Duration, now base.Instant) {
 	if now >= h.periodUntil {
 		h.longest, h.earlier, h.periodUntil = 0, h.longest, now.Add(normalPeriod)
 	}
-	h.longest = max(h.longest, took)
+	h.longest, h.patience = max(h.longest, took), 0
 }
 
 // Counts reports whether a call that is cancelled now is a timeout. No call may have succeeded
 // since it began.
 func (h *HangRule) Counts(began base.Instant, delivered Deliveries, now base.Instant) bool {
-	silence, normal := now.Since(max(began, delivered.lastAt)), max(h.longest, h.earlier, delivered.longestGap)
-	if h.periodUntil == 0 || silence <= max(shortestHang, 2*normal) || now < h.groupUntil {
+	ran, normal := now.Since(max(began, delivered.lastAt)), max(h.longest, h.earlier)
+	if h.periodUntil == 0 || ran <= max(shortestHang, normal/10*9, 2*delivered.longestGap) {
+		return false
+	}
+	// A timeout repeats. If callers wait longer and longer, the calls may only be long.
+	var isTimeout bool
+	if h.patience == 0 || ran > h.patience/10*11+patienceMargin {
+		isTimeout = h.patience == 0 && ran > 2*normal
+		h.patience, h.patienceAt = ran, now
+	} else {
+		isTimeout = began >= h.patienceAt && ran > h.patience/2
+	}
+	if !isTimeout || now < h.groupUntil {
 		return false
 	}
 	h.groupUntil = now.Add(groupTime)

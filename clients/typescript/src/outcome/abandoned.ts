@@ -4,6 +4,8 @@
  */
 
 const SHORTEST_HANG = 250;
+/** Equal timeouts can differ by a tenth, and by this time. */
+const PATIENCE_MARGIN = 100;
 /** The longest success is remembered for one to two of these periods. */
 const PERIOD = 600_000;
 /** Calls that are cancelled within this time after one that has counted belong to its group. */
@@ -40,9 +42,13 @@ export class HangRule {
   /** Only a success begins a period, so an outage erases none. */
   private periodUntil = -Infinity;
   private groupUntil = -Infinity;
+  /** The longest abandoned call since the last success, or 0, and when it was cancelled. */
+  private patience = 0;
+  private patienceAt = 0;
 
   noteSuccess(took: number, now: number): void {
     this.successes++;
+    this.patience = 0;
     if (now >= this.periodUntil)
       [this.earlier, this.longest, this.periodUntil] = [this.longest, 0, now + PERIOD];
     if (took > this.longest) this.longest = took;
@@ -52,8 +58,16 @@ export class HangRule {
   counts({ began, timeout, deliveries }: Cancelled, now: number): boolean {
     const { firstAt = began, lastAt = began, longestGap = 0 } = deliveries ?? {};
     const normal = this.successes > 0 ? Math.max(this.longest, this.earlier) : timeout / 2;
-    const limit = Math.max(SHORTEST_HANG, 2 * Math.max(normal, firstAt - began, longestGap));
-    if (now - lastAt <= limit || now < this.groupUntil) return false;
+    const ran = now - lastAt;
+    const least = this.successes > 0 ? 0.9 * normal : timeout;
+    if (ran <= Math.max(SHORTEST_HANG, least, 2 * (firstAt - began), 2 * longestGap)) return false;
+    // A timeout repeats. If callers wait longer and longer, the calls may only be long.
+    let isTimeout = began >= this.patienceAt && ran > this.patience / 2;
+    if (this.patience === 0 || ran > 1.1 * this.patience + PATIENCE_MARGIN) {
+      isTimeout = this.patience === 0 && ran > 2 * normal;
+      [this.patience, this.patienceAt] = [ran, now];
+    }
+    if (!isTimeout || now < this.groupUntil) return false;
     this.groupUntil = now + GROUP_TIME;
     return true;
   }
