@@ -146,6 +146,7 @@ needs=build-services long_step sdk-fleets tests/integrations/sdks/run --fleets
 long_step job-queue tests/integrations/sdks/python/jobs
 long_step job-outage tests/integrations/sdks/python/outage
 long_step queues-in-full tests/integrations/queues/run --long
+long_step queues-rabbitmq-4 tests/integrations/queues/run --rabbitmq-4 'rabbitmq/*'
 long_step kafka-in-full clients/java/check kafka-in-full
 long_step alert-causes tests/operations/monitoring/run --faults
 needs='' long_step all-faults optimized scripts/faults --all --minutes 10
