@@ -8,8 +8,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"brama.example/brama.git/clients/go/internal/base"
 )
 
 // After this time, a response is a success as soon as its caller does not wait for the body. So a
@@ -48,9 +46,7 @@ func newDownload(body io.ReadCloser, call *Call, cancel func()) *download {
 }
 
 // noteDelivery keeps a caller who leaves a flowing body from causing a timeout. It needs the lock.
-func (d *download) noteDelivery() {
-	d.call.ticket.Deliveries.Note(d.call.ticket.AdmittedAt, base.Now())
-}
+func (d *download) noteDelivery() { d.call.circuit.gate.NoteDelivery(&d.call.ticket) }
 
 func (d *download) Read(buffer []byte) (int, error) {
 	d.mu.Lock()

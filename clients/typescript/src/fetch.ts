@@ -65,7 +65,7 @@ export function guardFetch(
         failed = isFailure(response);
         // The clone of node-fetch would wait for the reader of the original.
         if (awaitBody && !failed && !(response.body instanceof Readable))
-          await receive(response, () => deliveries?.note(chosen.gate.context.clock.now()));
+          await receive(response, () => deliveries?.note(chosen.gate.context.clock));
         return response;
       } catch (error) {
         mistaken = upload.failed && !(limited ?? signal)?.aborted;

@@ -2,9 +2,11 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { type Circuit, Client, guardFetch } from "../src/index.js";
 import { FakeTime } from "./fake-time.js";
+import { block, Cluster } from "./support.js";
 
 const [QUICK, HANG] = [20, 600_000];
 
@@ -75,4 +77,26 @@ test("of the calls that their callers leave, only those count that have hung", a
       assert.equal((await circuit.status()).failures, failures, title);
     }
   }
+});
+
+test("a flowing stream that is left during a stall of the process is ignored", async (t) => {
+  const client = new Client((await Cluster.start()).options);
+  t.after(() => client.close());
+  const [circuit, user] = [client.circuit("stream"), new AbortController()];
+  await circuit.call(String);
+  const stream = await circuit.callWithSignal(
+    async function* (signal) {
+      for (;;) yield await sleep(100, "", { signal });
+    },
+    { signal: user.signal },
+  );
+  for (let count = 0; count < 22; count++) await stream.next();
+  const next = stream.next();
+  setImmediate(() => {
+    block(1000);
+    user.abort();
+  });
+  await assert.rejects(next);
+  const { ignored, failures } = await circuit.status();
+  assert.deepEqual([ignored, failures], [1, 0]);
 });

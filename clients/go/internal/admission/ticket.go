@@ -43,7 +43,7 @@ type Ticket struct {
 	clientErrors uint64
 	// ClientError is the status of the call's response, if that is a 4xx which counts as a success.
 	ClientError int
-	Deliveries  outcome.Deliveries
+	deliveries  outcome.Deliveries
 }
 
 // Context is the context for the work of the call. parent is the one that Admit has got.
@@ -84,6 +84,12 @@ func (g *Gate) noteSuccess(t *Ticket) {
 	}
 }
 
+// NoteDelivery says that a call has handed something to its caller. It needs no lock.
+func (g *Gate) NoteDelivery(t *Ticket) {
+	now := base.Now()
+	t.deliveries.Note(t.AdmittedAt, now, g.env.Stalls.Before(now))
+}
+
 // reviewIgnored returns what counts in place of a call that was cancelled, or whose query has not
 // run. It takes the lock.
 func (g *Gate) reviewIgnored(t *Ticket, o outcome.Outcome) outcome.Outcome {
@@ -100,7 +106,8 @@ func (g *Gate) reviewIgnored(t *Ticket, o outcome.Outcome) outcome.Outcome {
 	}
 	sawSuccess := g.allSuccesses.Load()-g.allClientErrors.Load() > t.successes-min(t.clientErrors, t.successes)
 	isClosed := g.env.Alone.Load() && !g.env.Settings.Standalone
-	if sawSuccess || isClosed || t.isBlamed(now) || !g.hangs.Counts(t.AdmittedAt, t.Deliveries, now) {
+	isExcused := t.isBlamed(now) || t.deliveries.WereStalled(now, g.env.Stalls.Before(now))
+	if sawSuccess || isClosed || isExcused || !g.hangs.Counts(t.AdmittedAt, t.deliveries, now) {
 		return o
 	}
 	return outcome.Abandoned(now.Since(t.AdmittedAt))

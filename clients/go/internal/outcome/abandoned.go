@@ -24,11 +24,20 @@ const (
 type Deliveries struct {
 	lastAt     base.Instant
 	longestGap time.Duration
+	// The sum of the process's stalls at lastAt.
+	stalled time.Duration
 }
 
 // Note adds a delivery of a call that was admitted at began.
-func (d *Deliveries) Note(began, now base.Instant) {
+func (d *Deliveries) Note(began, now base.Instant, stalled time.Duration) {
+	d.stalled = stalled
 	d.lastAt, d.longestGap = now, max(d.longestGap, now.Since(max(d.lastAt, began)))
+}
+
+// WereStalled reports whether stalls have taken over half of the time since the last delivery.
+// The rule of lost time misses that, because it looks at the whole call.
+func (d *Deliveries) WereStalled(now base.Instant, stalled time.Duration) bool {
+	return d.lastAt != 0 && stalled-d.stalled > now.Since(d.lastAt)/2
 }
 
 // A HangRule knows how long the calls of one circuit normally take in this process.

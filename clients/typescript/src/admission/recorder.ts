@@ -91,6 +91,7 @@ export class Recorder {
   /** Whether a call that its caller cancels now is a timeout, if the program has no drop limit. */
   hasHung(ticket: Ticket, now: number): boolean {
     if (this.hangs.successes > ticket.provenBefore || this.context.hasEnded) return false;
+    if (ticket.deliveries?.wereStalled(this.context.clock, now)) return false;
     return !ticket.probes?.isBlamed(ticket) && this.hangs.counts(ticket, now);
   }
 

@@ -156,7 +156,7 @@ function follow<Result>(
     started.add(generator);
     try {
       const next = await (ticket.canShare ? gate.nesting.run(ticket, advance) : advance());
-      if (!next.done) deliveries.note(gate.context.clock.now());
+      if (!next.done) deliveries.note(gate.context.clock);
       else if (ticket.running) finisher.end(gate, ticket, "success");
       return next;
     } catch (error) {

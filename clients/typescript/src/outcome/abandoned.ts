@@ -3,6 +3,8 @@
  * in docs/internals/protocol.md. Times are in milliseconds.
  */
 
+import type { Clock } from "../base/clock.js";
+
 const SHORTEST_HANG = 250;
 /** Equal timeouts can differ by a tenth, and by this time. */
 const PATIENCE_MARGIN = 100;
@@ -16,11 +18,23 @@ export class Deliveries {
   firstAt: number | undefined;
   lastAt: number | undefined;
   longestGap = 0;
+  /** The sum of the process's stalls at `lastAt`. */
+  private stalled = 0;
 
-  note(now: number): void {
+  note(clock: Clock): void {
+    const now = clock.now();
+    this.stalled = clock.stalls.total;
     this.longestGap = Math.max(this.longestGap, now - (this.lastAt ?? now));
     this.firstAt ??= now;
     this.lastAt = now;
+  }
+
+  /**
+   * Whether stalls have taken over half of the time since the last delivery. The rule of lost time
+   * misses that, because it looks at the whole call.
+   */
+  wereStalled({ stalls }: Clock, now: number): boolean {
+    return this.lastAt !== undefined && stalls.total - this.stalled > (now - this.lastAt) / 2;
   }
 }
 
