@@ -1,0 +1,1 @@
+"""Measures what a guarded call does without options, with real processes."""

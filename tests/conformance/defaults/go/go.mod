@@ -1,0 +1,7 @@
+module defaults
+
+go 1.23
+
+require brama.example/brama.git/clients/go v0.0.0
+
+replace brama.example/brama.git/clients/go => ../../../../clients/go
