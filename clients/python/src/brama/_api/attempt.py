@@ -323,6 +323,10 @@ class Attempt(Running):
         with shared.lock:
             if hangs.excuses(self, now := shared.now()):
                 return None
+            # A stall can be the whole silence of a stream, and yet a small part of its call.
+            since = max(self.began, self.delivered_at)
+            if 2 * shared.stalls.stalled(since, now, self.loop, self.task) > now - since:
+                return None
             if self.hides_deliveries:
                 has_hung = bool(self._progress and self._progress.hangs())
             else:
