@@ -269,6 +269,7 @@ impl Circuit {
     /// # Errors
     /// As the async method.
     pub fn call<T, E: Display>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<T, CallError<E>> {
+        crate::calls::unseen::warn_of_response::<T>(&self.circuit);
         self.call_with(work, |result| Classified::of(result.as_ref()))
     }
 

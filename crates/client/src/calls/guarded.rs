@@ -30,6 +30,7 @@ impl Circuit {
     where
         E: Display,
     {
+        unseen::warn_of_response::<T>(self);
         self.call_with(work, |result| Classified::of(result.as_ref()))
             .await
     }

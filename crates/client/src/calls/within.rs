@@ -90,6 +90,7 @@ impl Circuit {
             Err(WithinError::Elapsed(elapsed)) => Ending::Failure(Failure::new(elapsed.to_string())),
             Err(WithinError::Inner(error)) => Classified::of_text(error).ending_of(&Err::<(), _>(error)),
         };
+        crate::calls::unseen::warn_of_response::<T>(self);
         self.call_and_complete(Some(limit), work, ending).await
     }
 }

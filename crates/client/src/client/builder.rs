@@ -174,8 +174,9 @@ impl ClientBuilder {
         self
     }
 
-    /// Whether to warn once of each type of stream or lazy query that a guarded call returns. The
-    /// client does not see how they end. Default: `BRAMA_WARN_UNSEEN`, or true.
+    /// Whether to warn once of each type of stream, lazy query or unclassified HTTP response that a
+    /// guarded call returns. The client does not see their outcomes.
+    /// Default: `BRAMA_WARN_UNSEEN`, or true.
     pub fn warn_unseen(mut self, warns: bool) -> Self {
         self.warn_unseen = Some(warns);
         self

@@ -88,8 +88,8 @@ impl Circuit {
     /// registration counts. State and metadata stay, and so do the values of files and operators.
     /// The log says once why a policy does not apply. Needs feature level 8 of the cluster.
     ///
-    /// From feature level 14, that is the default if the program has stated its service. Without
-    /// this method, the service takes over a circuit only if no other service calls it.
+    /// From feature level 14, that is the default for a policy that is not empty, if the program
+    /// has stated its service. That takes over a circuit only if no other service calls it.
     #[must_use]
     pub fn follow_deployment(&self) -> Self {
         Self {

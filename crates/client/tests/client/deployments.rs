@@ -93,6 +93,11 @@ async fn the_policy_of_a_stated_service_follows_unless_the_program_keeps_it() {
         process.register(attempts(number)).await.unwrap();
         assert_eq!(max_attempts(&circuit).await, expected);
     }
+    process_of("shop")
+        .circuit("pay")
+        .register(Policy::new())
+        .await
+        .unwrap();
     let client = process_of("shop");
     without_policy(&client).await.unwrap();
     cluster.settle().await;
@@ -104,4 +109,7 @@ async fn the_policy_of_a_stated_service_follows_unless_the_program_keeps_it() {
         }
     })
     .await;
+    let empty = process_of("shop").circuit("pay").follow_deployment();
+    empty.register(Policy::new()).await.unwrap();
+    assert_eq!(circuit.config().await.unwrap().own, Policy::new());
 }

@@ -91,7 +91,7 @@ async fn a_403_is_throttled_only_with_a_time_and_in_an_adaptive_circuit() {
     }
 }
 
-/// Counts the warnings about streams, which are the events with the field `result`.
+/// Counts the warnings about results, which are the events with the field `result`.
 #[derive(Clone, Default)]
 struct Warnings(Arc<AtomicUsize>);
 
@@ -127,5 +127,20 @@ async fn a_returned_stream_causes_one_warning() {
                 .unwrap();
         }
         assert_eq!(warnings.0.load(Relaxed), usize::from(warns));
+    }
+}
+
+#[tokio::test]
+async fn a_response_causes_one_warning_unless_it_has_a_classifier() {
+    let warnings = Warnings::default();
+    let _log = tracing::subscriber::set_default(tracing_subscriber::registry().with(warnings.clone()));
+    let client = Client::builder().standalone(true).connect_lazy().unwrap();
+    let circuit = client.circuit("bank");
+    let work = async || Ok::<_, std::io::Error>(http::Response::new(()));
+    circuit.call_classified(work(), HttpStatus).await.unwrap();
+    assert_eq!(warnings.0.load(Relaxed), 0);
+    for _ in 0..2 {
+        circuit.call(work()).await.unwrap();
+        assert_eq!(warnings.0.load(Relaxed), 1);
     }
 }

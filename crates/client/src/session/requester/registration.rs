@@ -104,12 +104,14 @@ pub(crate) async fn send_register(
         process_age_ms: 0,
         instance: circuit.client().info.instance.clone(),
     };
-    let declares = follows != Follows::No || !keeps || register.policy != Policy::default();
+    // Programs register an empty policy to say that they have none.
+    let has_policy = register.policy != Policy::default();
+    let declares = follows == Follows::Yes || !keeps || has_policy;
     let request = v1::RegisterRequest {
         name: Some(name.into()),
         policy: declares.then(|| (&register.policy).into()),
         deployment: (follows == Follows::Yes).then(deployment),
-        default_deployment: (follows == Follows::ByDefault).then(deployment),
+        default_deployment: (follows == Follows::ByDefault && has_policy).then(deployment),
         metadata: metadata_message(&register.metadata),
         if_exists: if_exists.into(),
         vocabulary: VOCABULARY,

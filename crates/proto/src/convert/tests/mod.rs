@@ -103,6 +103,7 @@ fn item() -> v1::ReportItem {
         consecutive: None,
         load: None,
         facts: Vec::new(),
+        client_errors: Default::default(),
         offline: None,
     }
 }
