@@ -56,7 +56,8 @@ class Stage:
     def _run_together(self, jobs: list[Json]) -> list[Json]:
         def prepare(job: Json) -> "Popen[str]":
             process = self._start(CANCELLING)
-            assert process.stdin and process.stdout
+            assert process.stdin
+            assert process.stdout
             print(json.dumps(job), file=process.stdin, flush=True)
             assert process.stdout.readline() == "ready\n", process.communicate()[1]
             return process
@@ -107,12 +108,17 @@ class Stage:
         yield not rejected, f"offline, 60 % wrong requests: {rejected} of {len(statuses)} rejected"
 
     def cancellations(self) -> Iterator[Finding]:
-        cases = list(product((*loads.HARMLESS, *loads.HANGS), ("adaptive", "built-in"), (1, PROCESSES)))
+        # Together, they would need more processor time than a busy machine has.
+        yield from self._play(loads.HARMLESS)
+        yield from self._play(loads.HANGS)
+
+    def _play(self, kinds: Sequence[loads.Load]) -> Iterator[Finding]:
+        cases = list(product(kinds, ("adaptive", "built-in"), (1, PROCESSES)))
         names = [f"{load.__name__}-{policy}-{size}" for load, policy, size in cases]
         jobs: list[Json] = [{"port": self._port, "loads": {}} for _ in range(PROCESSES)]
         for number, (name, (load, policy, size)) in enumerate(zip(names, cases, strict=True)):
             random = Random(f"{self._options.seed} {name}")
-            # A stall that makes one success longer than the timeout hides a hang.
+            # On a busy machine, even quick calls can take a second.
             shape = loads.Shape.generate(random, timeout=1 if self._options.idle_machine else 4)
             for process in range(number // 2, number // 2 + size):
                 plan = {"adaptive": policy == "adaptive", "calls": list(load(random, shape))}

@@ -46,9 +46,9 @@ def _arrivals(random: Random, rate: float, start: float, end: float) -> Iterator
         yield start
 
 
-def _quick_calls(start: int, end: int) -> Iterator[Call]:
+def _quick_calls(random: Random, start: int, end: int) -> Iterator[Call]:
     """Before a load, they set what is normal. After it, they meet any rejection."""
-    return (Call(half / 2, _QUICK) for half in range(2 * start, 2 * end))
+    return (Call(at + random.random(), _QUICK) for at in range(start, end - 1, 2))
 
 
 def _long_calls(random: Random, shape: Shape, start: float, end: float) -> Iterator[Call]:
@@ -62,7 +62,7 @@ def hedged_calls(random: Random, shape: Shape) -> Iterator[Call]:
     def takes() -> float:
         return shape.long_call * random.uniform(0.6, 1.4) if random.random() < 0.3 else _QUICK
 
-    yield from _quick_calls(0, 3)
+    yield from _quick_calls(random, 0, 3)
     yield from (Call(at, takes(), hedge_takes=takes()) for at in _arrivals(random, shape.rate, 3, 28))
 
 
@@ -72,7 +72,7 @@ def users_leave_long_calls(random: Random, shape: Shape) -> Iterator[Call]:
 
 def users_leave_flowing_streams(random: Random, shape: Shape) -> Iterator[Call]:
     """No stream ends, and all users leave after the same time, as under a timeout."""
-    yield from _quick_calls(0, 5)
+    yield from _quick_calls(random, 0, 5)
     for at in _arrivals(random, shape.rate, 5, 25):
         yield Call(at, shape.long_call / random.uniform(4, 8), shape.long_call, chunks=1000)
 
@@ -82,24 +82,24 @@ def users_leave_streams_in_blocks(random: Random, shape: Shape) -> Iterator[Call
 
 
 def a_cancelled_group(random: Random, shape: Shape) -> Iterator[Call]:
-    yield from _quick_calls(0, 8)
+    yield from _quick_calls(random, 0, 8)
     yield Call(9, FOR_EVER, shape.long_call, copies=random.randint(6, 40))
-    yield from _quick_calls(17, 24)
+    yield from _quick_calls(random, 17, 24)
 
 
 def a_deployment_cancels_long_polls(random: Random, shape: Shape) -> Iterator[Call]:
     """So far, each poll has found a message at once. The deployment ends them one by one."""
-    yield from _quick_calls(0, 14)
+    yield from _quick_calls(random, 0, 14)
     pause = random.uniform(0, 0.2)
     for number in range(random.randint(6, 20)):
         at = random.uniform(14, 15)
         yield Call(at, FOR_EVER, 14 + shape.long_call + number * pause - at)
-    yield from _quick_calls(25, 32)
+    yield from _quick_calls(random, 25, 32)
 
 
 def long_downloads_after_quick_calls(random: Random, shape: Shape) -> Iterator[Call]:
     """The client sees no chunk of these downloads, and some of their users leave."""
-    yield from _quick_calls(0, 10)
+    yield from _quick_calls(random, 0, 10)
     yield from _long_calls(random, shape, 10, 30)
 
 
