@@ -45,6 +45,9 @@ func consume(ctx context.Context, js jetstream.JetStream, consumer jetstream.Con
 			})
 			if _, err = js.PublishMsg(context.WithoutCancel(ctx), dead); err == nil {
 				err = msg.Ack()
+			} else { // Such as a full stream. The other messages go on.
+				log.Printf("message %d cannot become a dead letter: %v", meta.Sequence.Stream, err)
+				err = msg.NakWithDelay(delays[len(delays)-1])
 			}
 		}
 		if err != nil {

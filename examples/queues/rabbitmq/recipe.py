@@ -4,64 +4,51 @@ import logging
 import threading
 import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import partial
 
-from pika.adapters.blocking_connection import BlockingChannel, BlockingConnection
+from pika.adapters.thread_safe_connection import Channel
+from pika.connection import Parameters
 
 import brama
+from inbox import Inbox
 
 Handler = Callable[[bytes], object]
 
 DELAYS = [4, 16, 64, 256]  # Seconds after each failure. Their sum must outlast an outage.
 HOLD = 60  # Seconds for which a consumer waits with one message. Far below `consumer_timeout`.
+FAILURES = "brama-failures"  # The header that counts the failed calls of a message.
 
 
 def consume(
-    connection: BlockingConnection, queue: str, circuit: brama.Circuit, handle: Handler, stop: threading.Event
+    broker: Parameters, queue: str, circuit: brama.Circuit, handle: Handler, stop: threading.Event
 ) -> None:
     """Handles one message at a time, until `stop` is set or the broker fails."""
-    channel = connection.channel()
-    channel.confirm_delivery()  # The broker has each copy before the original is acknowledged.
-    channel.basic_qos(prefetch_count=1)
-    for method, properties, body in channel.consume(queue, inactivity_timeout=1):
-        if not (method and method.delivery_tag and properties) or body is None:  # The queue is empty.
-            if stop.is_set():
-                break
-            continue
-        headers = properties.headers = properties.headers or {}
-        headers.pop("x-death", None)  # The broker would take the return of a copy for a cycle.
-        try:
-            called = try_call(connection, circuit, partial(handle, body), "failures" in headers, stop)
-            copy_to = None if called else queue  # A copy uses up no delivery.
-        except Exception as error:
-            logging.warning("a message of %s has failed: %r", queue, error)
-            failures = int(str(headers.pop("failures", 0)))
-            if failures < len(DELAYS):
-                copy_to, headers["failures"] = f"{queue}.wait-{DELAYS[failures]}", failures + 1
+    with ExitStack() as owner:
+        inbox = Inbox(owner, broker, queue, stop)
+        for message in inbox:
+            headers = message.properties.headers = message.properties.headers or {}
+            try:
+                called = try_call(circuit, partial(handle, message.body), FAILURES in headers, stop)
+                target = None if called else queue  # A copy uses up no delivery.
+            except Exception as error:
+                logging.warning("a message of %s has failed: %r", queue, error)
+                failures = int(str(headers.pop(FAILURES, 0)))
+                if failures < len(DELAYS):
+                    target, headers[FAILURES] = f"{queue}.wait-{DELAYS[failures]}", failures + 1
+                else:
+                    target = f"{queue}.dead"
+            if target:
+                inbox.move(message, target)
             else:
-                copy_to = f"{queue}.dead"
-        if copy_to:
-            channel.basic_publish("", copy_to, body, properties, mandatory=True)
-        if stopping := stop.is_set():
-            channel.cancel()  # Before the acknowledgement, so that no further message arrives.
-        channel.basic_ack(method.delivery_tag)
-        if stopping:
-            break
-    channel.close()
+                inbox.acknowledge(message)
 
 
-def try_call(
-    connection: BlockingConnection,
-    circuit: brama.Circuit,
-    work: Callable[[], object],
-    again: bool,
-    stop: threading.Event,
-) -> bool:
-    """Waits out rejections, and sends heartbeats meanwhile. False if it has made no call."""
+def try_call(circuit: brama.Circuit, work: Callable[[], object], again: bool, stop: threading.Event) -> bool:
+    """Waits out rejections. False if it has made no call."""
     deadline = time.monotonic() + HOLD
     while time.monotonic() < deadline and not stop.is_set():
         if not circuit.wait_ready(timeout=1):
-            connection.process_data_events()
             continue
         try:
             with circuit.guard() as call:
@@ -73,11 +60,11 @@ def try_call(
                     raise
             return True
         except brama.Rejected as rejected:
-            connection.sleep(min(rejected.retry_after or 1, 1))
+            stop.wait(min(rejected.retry_after or 1, 1))
     return False
 
 
-def declare(channel: BlockingChannel, queue: str, delivery_limit: int = 20) -> None:
+def declare(channel: Channel, queue: str, delivery_limit: int = 20) -> None:
     """The queue, its dead letters, and a queue for each delay, which returns its messages."""
 
     def quorum_queue(name: str, leads_to: str, limit: dict[str, int]) -> None:
@@ -90,7 +77,10 @@ def declare(channel: BlockingChannel, queue: str, delivery_limit: int = 20) -> N
         }
         channel.queue_declare(name, durable=True, arguments={**arguments, **limit})
 
-    channel.queue_declare(f"{queue}.dead", durable=True, arguments={"x-queue-type": "quorum"})
+    # By default, RabbitMQ 4 drops a dead letter that readers return over 20 times.
+    # Version 3 does not take -1 for "no limit".
+    unlimited = {"x-queue-type": "quorum", "x-delivery-limit": 2**31 - 1}
+    channel.queue_declare(f"{queue}.dead", durable=True, arguments=unlimited)
     # Only a message whose consumers crash reaches the delivery limit.
     quorum_queue(queue, f"{queue}.dead", {"x-delivery-limit": delivery_limit})
     for delay in DELAYS:

@@ -7,11 +7,13 @@ import threading
 import traceback
 from contextlib import ExitStack
 from fnmatch import fnmatch
+from itertools import zip_longest
 
 from conformance.cluster import Cluster
 
 from .broker import Broker
 from .cases import LONG, SHORT, Case
+from .copies import COPIES
 from .fleet import Fleet
 from .jetstream import JetStream
 from .rabbitmq import RabbitMq
@@ -29,14 +31,15 @@ def main() -> bool:
     options, passed = _options(), list[str]()
     # The servers must also end if a signal ends this process.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
+    common, special = (LONG, []) if options.long else (SHORT, COPIES)
     groups = [
         [
             (kind, name, case)
             for kind in (RabbitMq, JetStream)
-            for name, case in group.items()
+            for name, case in ((of_both or {}) | (of_each or {}).get(kind, {})).items()
             if any(fnmatch(f"{kind.name}/{name}", pattern) for pattern in options.patterns)
         ]
-        for group in (LONG if options.long else SHORT)
+        for of_both, of_each in zip_longest(common, special)
     ]
     if not any(groups):
         sys.exit(f"no case matches {options.patterns}")

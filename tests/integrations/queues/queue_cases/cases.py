@@ -14,7 +14,7 @@ from .fleet import Fleet
 
 Case = Callable[[Fleet], str]
 _ADAPTIVE: Json = {"adaptive": True}
-_BUILT_IN: Json = {}
+_BUILT_IN: Json = {"adaptive": False}
 
 
 def _patience(options: Options) -> float:
@@ -140,7 +140,7 @@ def backlog(messages: int, fleet: Fleet) -> str:
 
 
 _QUICK = Options(delays=(1, 2, 4, 8, 16, 32, 64))
-_SOON: Json = {"expiry": {"ms": 3000}}
+_SOON: Json = _BUILT_IN | {"expiry": {"ms": 3000}}
 # The cases of one group run at the same time, with both brokers.
 SHORT: list[dict[str, Case]] = [
     {

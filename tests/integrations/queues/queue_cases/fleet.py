@@ -28,34 +28,42 @@ class Fleet:
         self.sent: list[str] = []
         # The seconds since the start, with a line about the circuit or the case.
         self.timeline: list[tuple[float, str]] = []
-        self._owner, self._cluster, self._broker = owner, cluster, broker
+        self.broker, self._owner, self._cluster = broker, owner, cluster
         self._consumers: list[subprocess.Popen[bytes]] = []
         self._log = cluster.folder / f"{self.name}.log"
         self._began, self._handed_over = time.monotonic(), 0
 
     def twin(self, name: str) -> "Fleet":
-        return Fleet(self._owner, self._cluster, self._broker, name)
+        return Fleet(self._owner, self._cluster, self.broker, name)
 
     def start(self, policy: Json, options: Options) -> Dependency:
         """Returns when each consumer has finished a message."""
-        self.dependency, self._options = Dependency(self._owner, options.timeout), options
-        circuit = {"name": {"identifier": self.name}, "register": {"policy": policy}}
-        [view] = self._cluster.request("POST", "/v1/client/sync", {"circuits": [circuit]})["views"]
-        assert "error" not in view, view
         # RabbitMQ 3.10 disconnects a consumer of a queue that another one is still creating.
-        self._start_consumers(CONSUMERS[:1])
-        self.until(lambda: self._broker.consumers(self.name), {"$min": 1})
+        self.start_one(options, policy)
         self._start_consumers(CONSUMERS[1:])
-        self.until(lambda: self._broker.consumers(self.name), {"$min": len(CONSUMERS)})
+        self.until(lambda: self.broker.consumers(self.name), {"$min": len(CONSUMERS)})
         with self.traffic():
             self.until(lambda: len(self.dependency.finished()), {"$min": 30})
             self.all_work_after(self._began)
         return self.dependency
 
+    def start_one(self, options: Options, policy: Json | None = None, paused: bool = False) -> Dependency:
+        """Returns when the first consumer waits for a message."""
+        self.dependency, self._options = Dependency(self._owner, options.timeout), options
+        # These are an operator's values, so they win over the policy in the program.
+        circuit = {"name": {"identifier": self.name}, "policy": policy or {}}
+        answer = self._cluster.request("POST", "/v1/circuits", circuit)
+        assert "error" not in answer, answer
+        if paused:
+            self.circuit("/mode", {"mode": "forced_open"})
+        self._start_consumers(CONSUMERS[:1])
+        self.until(lambda: self.broker.consumers(self.name), {"$min": 1})
+        return self.dependency
+
     def _start_consumers(self, names: Sequence[str] = CONSUMERS) -> None:
         environment = clean_environment() | self._cluster.environment
         for consumer in names:
-            command = self._broker.command(self.name, f"{self.dependency.url}/{consumer}", self._options)
+            command = self.broker.command(self.name, f"{self.dependency.url}/{consumer}", self._options)
             self._consumers.append(start(self._owner, command, self._log, environment))
 
     def _stop_consumers(self) -> None:
@@ -71,6 +79,11 @@ class Fleet:
         self._handed_over += len(CONSUMERS) * self._options.workers
         self._start_consumers()
 
+    def await_crash(self) -> str:
+        """Waits until the only consumer ends with an error. Returns its output."""
+        assert self._consumers.pop().wait(PATIENCE) != 0
+        return self._log.read_text()
+
     def _check_members(self) -> None:
         """A consumer ends when it loses its connection or its channel."""
         has_left = any(process.poll() is not None for process in self._consumers)
@@ -79,7 +92,7 @@ class Fleet:
     def publish(self, count: int = 1, kind: str = "order") -> None:
         for _ in range(count):
             self.sent.append(body := f"{kind}-{len(self.sent)}")
-            self._broker.publish(self.name, body)
+            self.broker.publish(self.name, body)
 
     @contextmanager
     def traffic(self) -> Iterator[None]:
@@ -114,7 +127,7 @@ class Fleet:
         return int(self.circuit()["totals"].get("rejected", 0))
 
     def dead_letters(self) -> list[str]:
-        return sorted(self._broker.dead_letters(self.name))
+        return sorted(self.broker.dead_letters(self.name))
 
     def note(self, text: str) -> None:
         self.timeline.append((time.monotonic() - self._began, text))
@@ -154,8 +167,8 @@ class Fleet:
         self.until(self.unfinished, 0, patience)
         self._stop_consumers()
         assert self.dead_letters() == poison, f"the dead letters are {self.dead_letters()}"
-        self.until(lambda: self._broker.left(self.name), 0)
-        self._broker.check_deliveries(self.name, len(self.dependency.calls), self._handed_over)
+        self.until(lambda: self.broker.left(self.name), 0)
+        self.broker.check_deliveries(self.name, len(self.dependency.calls), self._handed_over)
 
     def failures(self) -> Counter[str]:
         """The failed calls of each message."""

@@ -51,14 +51,26 @@ class JetStream:
         return int(self._consumer(queue).get("num_waiting", 0))
 
     def publish(self, queue: str, body: str) -> None:
-        # A dead letter must not keep this header, because it goes to another stream.
-        answer = self._request(queue, body, f"Nats-Expected-Stream: {queue}\r\n")
+        # A dead letter must keep only the last header, because it goes to another stream.
+        headers = f"Nats-Expected-Stream: {queue}\r\nNats-Msg-Id: {body}\r\nTrace: 1\r\n"
+        answer = self._request(queue, body, headers)
         assert "error" not in answer, answer
 
     def dead_letters(self, queue: str) -> list[str]:
         numbers = range(1, self._size(f"dead-{queue}") + 1)
         stored = [self._request(f"$JS.API.STREAM.MSG.GET.dead-{queue}", f'{{"seq": {n}}}') for n in numbers]
         return [b64decode(entry["message"]["data"]).decode() for entry in stored]
+
+    def headers_of_dead_letter(self, queue: str) -> list[str]:
+        stored = self._request(f"$JS.API.STREAM.MSG.GET.dead-{queue}", '{"seq": 1}')
+        return b64decode(stored["message"]["hdrs"]).decode().strip().splitlines()[1:]
+
+    def limit_dead_letters(self, queue: str, size: int) -> None:
+        """Their stream refuses what exceeds so many bytes. -1 is no limit."""
+        config = self._request(f"$JS.API.STREAM.INFO.dead-{queue}")["config"]
+        config |= {"max_bytes": size, "discard": "new"}
+        answer = self._request(f"$JS.API.STREAM.UPDATE.dead-{queue}", json.dumps(config))
+        assert "error" not in answer, answer
 
     def left(self, queue: str) -> int:
         return self._size(queue)

@@ -1,15 +1,18 @@
 """A RabbitMQ that listens only on loopback, and shares no file with an installed service."""
 
+import json
 import os
-import shutil
 import socket
+import subprocess
 import sys
 import threading
 from collections import defaultdict
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pika
+from pika.adapters.blocking_connection import BlockingChannel
 from pika.exceptions import AMQPConnectionError, ChannelClosedByBroker
 
 import recipe
@@ -18,8 +21,15 @@ from conformance.ports import HOST, reserve
 
 from .broker import LEASE, PATIENCE, Options, start
 
-# Debian's program on the PATH changes the user and the folders.
-_SERVER = shutil.which("rabbitmq-server", path=f"/usr/lib/rabbitmq/bin:{os.environ['PATH']}") or ""
+PRODUCER, _CONSUMER = "producer", "consumer"
+_DEFINITIONS = {
+    "vhosts": [{"name": "/"}],
+    "users": [{"name": user, "password": user, "tags": []} for user in (PRODUCER, _CONSUMER)],
+    "permissions": [
+        {"user": user, "vhost": "/", "configure": ".*", "read": ".*", "write": ".*"}
+        for user in (PRODUCER, _CONSUMER)
+    ],
+}
 _ERLANG = "+S 1:1 +sbwt none +sbwtdcpu none +sbwtdio none -kernel inet_dist_use_interface {127,0,0,1}"
 # The recipe's own minute is longer than the pauses of the short cases.
 _HOLD = 4 * LEASE
@@ -30,12 +40,13 @@ class RabbitMq:
 
     def __init__(self, owner: ExitStack, folder: Path) -> None:
         port = reserve(owner, range(3))
-        self._url = f"amqp://{HOST}:{port}/%2F"
+        self._address = f"{HOST}:{port}"
+        (users := folder / "users.json").write_text(json.dumps(_DEFINITIONS))
         (folder / "rabbitmq.conf").write_text(
-            f"listeners.tcp.1 = {HOST}:{port}\nlog.console.level = warning\n"
+            f"listeners.tcp.1 = {self._address}\nlog.console.level = warning\nload_definitions = {users}\n"
         )
-        environment = {
-            "PATH": os.environ["PATH"],
+        self._environment = environment = {
+            "PATH": os.environ["RABBITMQ_PATH"],
             "HOME": str(folder),
             "LANG": "C.UTF-8",
             "ERL_EPMD_ADDRESS": HOST,
@@ -51,16 +62,17 @@ class RabbitMq:
             # With this, the script becomes the server, so a signal to it leaves no child.
             "RUNNING_UNDER_SYSTEMD": "true",
             "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": _ERLANG,
+            "RABBITMQ_CTL_ERL_ARGS": _ERLANG,
         }
         # Otherwise Erlang starts this as a daemon, which stays.
         start(owner, ["epmd"], log := folder / "rabbitmq.log", environment)
         until(lambda: _listens(port + 1), patience=PATIENCE)
-        server = start(owner, [_SERVER], log, environment)
+        server = start(owner, ["rabbitmq-server"], log, environment)
 
         def connects() -> bool:
             assert server.poll() is None, f"RabbitMQ has ended:\n{log.read_text()}"
             try:
-                self._connection = pika.BlockingConnection(pika.URLParameters(f"{self._url}?heartbeat=0"))
+                self._connection = pika.BlockingConnection(pika.URLParameters(self._url(PRODUCER, 0)))
             except AMQPConnectionError:
                 return False
             return True
@@ -78,9 +90,9 @@ class RabbitMq:
         self._delays[queue] = set(options.delays or recipe.DELAYS)
         program = "examples/queues/rabbitmq/post_orders.py"
         return [
-            sys.executable,
+            *(sys.executable, "-Werror::DeprecationWarning"),
             program if options.guarded else "tests/integrations/queues/unguarded/post_unguarded.py",
-            *(f"--broker={self._url}?heartbeat={LEASE}", f"--queue={queue}", f"--url={url}"),
+            *(f"--broker={self._url(_CONSUMER, LEASE)}", f"--queue={queue}", f"--url={url}"),
             *(f"--workers={options.workers}", f"--timeout={options.timeout}", f"--hold={_HOLD}"),
             "--delivery-limit=0",
             *(["--delays", *map(str, options.delays)] if options.delays else []),
@@ -108,16 +120,37 @@ class RabbitMq:
         return self._dead[queue]
 
     def left(self, queue: str) -> int:
+        return self.size(queue) + sum(self.size(f"{queue}.wait-{delay}") for delay in self._delays[queue])
+
+    def size(self, queue: str) -> int:
         with self._lock:
-            names = [queue, *(f"{queue}.wait-{delay}" for delay in self._delays[queue])]
-            return sum(
-                self._channel.queue_declare(name, passive=True).method.message_count or 0 for name in names
-            )
+            return int(self._channel.queue_declare(queue, passive=True).method.message_count or 0)
 
     def check_deliveries(self, queue: str, calls: int, handed_over: int) -> None:
         # With the delivery limit 0, a message that returns to its queue even once is a dead letter.
         returned = [body for body in self.dead_letters(queue) if not body.startswith("poison")]
         assert not returned, f"these messages have used up a delivery: {returned}"
+
+    @contextmanager
+    def channel(self) -> Iterator[BlockingChannel]:
+        """A new channel of the producer. Its end returns the messages that it has got."""
+        with self._lock, self._connection.channel() as channel:
+            yield channel
+
+    @contextmanager
+    def disk_alarm(self) -> Iterator[None]:
+        def require_free(size: str) -> None:
+            command = ["rabbitmqctl", "--quiet", "set_disk_free_limit", size]
+            subprocess.run(command, env=self._environment, check=True, timeout=PATIENCE)
+
+        require_free("1000000GB")
+        try:
+            yield
+        finally:
+            require_free("1MB")
+
+    def _url(self, user: str, heartbeat: int) -> str:
+        return f"amqp://{user}:{user}@{self._address}/%2F?heartbeat={heartbeat}"
 
 
 def _listens(port: int) -> bool:

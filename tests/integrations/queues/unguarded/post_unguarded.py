@@ -1,29 +1,24 @@
 """The program of examples/queues/rabbitmq without a guard, to measure a backlog."""
 
 import threading
+from contextlib import ExitStack
 
-from pika.adapters.blocking_connection import BlockingConnection
+from pika.connection import Parameters
 
 import brama
 import post_orders
 import recipe
+from inbox import Inbox
 
 
 def consume(
-    connection: BlockingConnection,
-    queue: str,
-    circuit: brama.Circuit,
-    handle: recipe.Handler,
-    stop: threading.Event,
+    broker: Parameters, queue: str, circuit: brama.Circuit, handle: recipe.Handler, stop: threading.Event
 ) -> None:
-    channel = connection.channel()
-    channel.basic_qos(prefetch_count=1)
-    for method, _, body in channel.consume(queue, inactivity_timeout=1):
-        if method and method.delivery_tag and body:
-            handle(body)
-            channel.basic_ack(method.delivery_tag)
-        elif stop.is_set():
-            return
+    with ExitStack() as owner:
+        inbox = Inbox(owner, broker, queue, stop)
+        for message in inbox:
+            handle(message.body)
+            inbox.acknowledge(message)
 
 
 if __name__ == "__main__":

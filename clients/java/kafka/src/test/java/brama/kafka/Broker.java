@@ -6,6 +6,7 @@ import static java.util.stream.Collectors.toSet;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collection;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -26,6 +27,7 @@ import org.springframework.kafka.test.EmbeddedKafkaKraftBroker;
 /** A real Kafka broker on loopback, in this JVM. */
 final class Broker implements AutoCloseable {
   private final EmbeddedKafkaKraftBroker kafka = new EmbeddedKafkaKraftBroker(1, 1);
+  private final Set<String> topics = new HashSet<>();
   private final Admin admin;
   private final KafkaProducer<String, String> producer;
 
@@ -43,12 +45,20 @@ final class Broker implements AutoCloseable {
     return kafka.getBrokersAsString();
   }
 
-  void create(String topic, int partitions) throws Exception {
-    admin.createTopics(List.of(new NewTopic(topic, partitions, (short) 1))).all().get();
+  /** Does nothing if it has created the topic before. */
+  synchronized void create(String topic, int partitions) throws Exception {
+    if (topics.add(topic)) {
+      admin.createTopics(List.of(new NewTopic(topic, partitions, (short) 1))).all().get();
+    }
   }
 
   void send(String topic, int partition, String value) {
     producer.send(new ProducerRecord<>(topic, partition, null, value));
+  }
+
+  /** Returns when the broker has stored all that was sent. */
+  void flush() {
+    producer.flush();
   }
 
   /** Returns the ids of the members that have partitions, or none while the group changes. */

@@ -91,6 +91,8 @@ class ConsumersTest {
     Duration outage = Duration.ofSeconds(12);
     recipeSurvives(ADAPTIVE, REFUSES, outage);
     recipeGivesUpPoison("adaptive", ADAPTIVE, 7);
+    recipeShipsSlowBacklogOnce();
+    recipeLeavesOthersAlone();
     // Ten attempts at once would drop each record of the outage, which has 72.
     Future<Integer> dropped = dropsOfUsualListener("adaptive", ANSWERS_503, outage);
     checks.add(() -> assertTrue(dropped.get() <= Fleet.REPLICAS, "dropped: " + dropped.get()));
@@ -212,10 +214,75 @@ class ConsumersTest {
           print(fleet, () -> "at most %d of %d orders waited".formatted(waited, fleet.sent.size()));
           Set<String> poison =
               fleet.sent.stream().filter(order -> order.startsWith("poison")).collect(toSet());
-          assertEquals(poison, Set.copyOf(broker.read(fleet.name + "-dlt")));
+          assertEquals(poison, Set.copyOf(broker.read(fleet.deadLetterTopic())));
           // A blocked partition would keep a third of the orders waiting.
           assertTrue(!FULL || waited < fleet.sent.size() / 6, "bad orders block the others");
-          assertTrue(fleet.warehouse.poisonCalls.get() >= 5 * 5, "a rejection was an attempt");
+          long attempts = fleet.warehouse.calls.stream().filter(poison::contains).count();
+          assertTrue(attempts >= 5 * 5, "a rejection was an attempt");
+          return 0;
+        });
+  }
+
+  /** The calls of the backlog take longer than max.poll.interval.ms. Its last order is bad. */
+  private void recipeShipsSlowBacklogOnce() throws Exception {
+    Fleet fleet = replica("slow", "slow", Duration.ofMillis(700));
+    cell(
+        () -> fleet.start(Orders.class, ADAPTIVE, TIMEOUT, consumer("max.poll.interval.ms=10000")),
+        () -> {
+          Set<String> members = fleet.members();
+          for (int order = 0; order < 20; order++) {
+            fleet.send("order");
+          }
+          fleet.send("poison");
+          fleet.await("the good orders are shipped", () -> fleet.open().size() == 1);
+          assertEquals(members, fleet.members(), "the consumer has left its group");
+          fleet.await("the bad order is committed too", fleet::isConsumed);
+          for (String order : fleet.warehouse.shipped) {
+            assertEquals(1, Collections.frequency(fleet.warehouse.calls, order), order);
+          }
+          return 0;
+        });
+  }
+
+  /**
+   * Two groups read one topic, and an order fails in the first. The second has another listener,
+   * and Kafka's default for a new group, which skips the earlier records.
+   */
+  private void recipeLeavesOthersAlone() throws Exception {
+    Fleet first = replica("first", "common", Duration.ZERO);
+    Fleet second = replica("second", "common", Duration.ZERO);
+    String retries = "common-second-retry-50";
+    cell(
+        () -> {
+          broker.create("common", 1);
+          broker.create(retries, 1);
+          broker.send("common", 0, "earlier");
+          broker.send(retries, 0, "early-retry");
+          broker.flush();
+          first.start(Orders.class, ADAPTIVE, TIMEOUT, "orders.delay=50");
+          second.start(
+              Orders.class,
+              ADAPTIVE,
+              TIMEOUT,
+              "orders.delay=50",
+              "spring.main.sources=" + Audit.class.getName(),
+              "spring.kafka.consumer.auto-offset-reset=latest");
+        },
+        () -> {
+          // A new group commits where it begins.
+          second.await("the group has begun", second::isConsumed);
+          first.await("the earlier order is shipped", first::isConsumed);
+          first.warehouse.set(ANSWERS_503);
+          first.send("order");
+          first.await("the order fails", () -> first.warehouse.calls.contains("order-0"));
+          first.warehouse.set(UP);
+          first.await("the order is shipped", () -> first.open().isEmpty());
+          second.await(
+              "the other listener commits", () -> broker.isConsumed("second-audit", "common", 1));
+          second.await("both orders are shipped", () -> second.warehouse.shipped.size() >= 2);
+          Thread.sleep(2000); // The time for a call too many.
+          assertEquals(
+              List.of("early-retry", "order-0"), second.warehouse.calls.stream().sorted().toList());
           return 0;
         });
   }
@@ -271,7 +338,7 @@ class ConsumersTest {
   }
 
   private static long deadLetters(Fleet fleet) throws Exception {
-    return broker.count(fleet.name + "-dlt");
+    return broker.count(fleet.deadLetterTopic());
   }
 
   private static String consumer(String property) {
@@ -289,7 +356,15 @@ class ConsumersTest {
   }
 
   private Fleet fleet(String name, Warehouse warehouse, int consumersOfReplica) {
-    var fleet = new Fleet(name.replace('_', '-'), broker, warehouse, consumersOfReplica);
+    String topic = name.replace('_', '-');
+    var fleet = new Fleet(topic, topic, broker, warehouse, Fleet.REPLICAS, consumersOfReplica);
+    fleets.add(fleet);
+    return fleet;
+  }
+
+  /** One application, whose calls take {@code work}. */
+  private Fleet replica(String group, String topic, Duration work) throws IOException {
+    var fleet = new Fleet(group, topic, broker, new Warehouse(8, work), 1, 1);
     fleets.add(fleet);
     return fleet;
   }

@@ -21,7 +21,7 @@ import org.springframework.boot.builder.SpringApplicationBuilder;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.support.GenericApplicationContext;
 
-/** Three Spring applications that consume one topic. Each has a client of the real node. */
+/** Spring applications that consume one topic. Each has a client of the real node. */
 final class Fleet implements AutoCloseable {
   static final int REPLICAS = 3;
 
@@ -34,21 +34,25 @@ final class Fleet implements AutoCloseable {
   @EnableAutoConfiguration
   static class Application {}
 
-  /** The name of the topic, of the group and of the scope. */
+  /** The name of the group and of the scope. */
   final String name;
 
+  final String topic;
   final Warehouse warehouse;
   final Broker broker;
   final Set<String> sent = new HashSet<>();
 
   private final List<ConfigurableApplicationContext> replicas = new ArrayList<>();
+  private final int size;
   private final int threads;
 
-  /** Each replica has so many {@code threads}, and each thread has one partition. */
-  Fleet(String name, Broker broker, Warehouse warehouse, int threads) {
+  /** Each of {@code size} replicas has so many {@code threads}, and each thread one partition. */
+  Fleet(String name, String topic, Broker broker, Warehouse warehouse, int size, int threads) {
     this.name = name;
+    this.topic = topic;
     this.broker = broker;
     this.warehouse = warehouse;
+    this.size = size;
     this.threads = threads;
   }
 
@@ -59,18 +63,18 @@ final class Fleet implements AutoCloseable {
    * @param timeout that of a call of the warehouse
    */
   void start(Class<?> listener, Policy policy, Duration timeout, String... more) throws Exception {
-    broker.create(name, partitions());
+    broker.create(topic, partitions());
     Stream<String> common =
         Stream.of(
             "spring.application.name=" + name,
             "spring.kafka.bootstrap-servers=" + broker.address(),
             "spring.kafka.listener.concurrency=" + threads,
-            "orders.topic=" + name,
+            "orders.topic=" + topic,
             "orders.group=" + name,
             "brama.endpoints=127.0.0.1:" + NODE);
     String[] arguments =
         Stream.concat(common, Stream.of(more)).map(line -> "--" + line).toArray(String[]::new);
-    for (int replica = 0; replica < REPLICAS; replica++) {
+    for (int replica = 0; replica < size; replica++) {
       var shipping = new Shipping(warehouse, replica, timeout);
       replicas.add(
           new SpringApplicationBuilder(Application.class, listener)
@@ -98,7 +102,7 @@ final class Fleet implements AutoCloseable {
   /** Sends an order to the next partition. */
   void send(String kind) {
     String order = kind + "-" + sent.size();
-    broker.send(name, sent.size() % partitions(), order);
+    broker.send(topic, sent.size() % partitions(), order);
     sent.add(order);
   }
 
@@ -119,7 +123,11 @@ final class Fleet implements AutoCloseable {
   }
 
   boolean isConsumed() throws Exception {
-    return broker.isConsumed(name, name, partitions());
+    return broker.isConsumed(name, topic, partitions());
+  }
+
+  String deadLetterTopic() {
+    return topic + "-" + name + "-dlt";
   }
 
   void await(String what, Callable<Boolean> condition) throws Exception {
@@ -131,7 +139,7 @@ final class Fleet implements AutoCloseable {
   }
 
   private int partitions() {
-    return REPLICAS * threads;
+    return size * threads;
   }
 
   @Override

@@ -7,7 +7,7 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.kafka.annotation.BackOff;
 import org.springframework.kafka.annotation.KafkaListener;
 import org.springframework.kafka.annotation.RetryableTopic;
-import org.springframework.kafka.config.ContainerCustomizer;
+import org.springframework.kafka.config.ContainerPostProcessor;
 import org.springframework.kafka.listener.ConcurrentMessageListenerContainer;
 import org.springframework.kafka.listener.ContainerProperties.AckMode;
 import org.springframework.kafka.support.Acknowledgment;
@@ -29,8 +29,14 @@ class Orders {
   @RetryableTopic(
       attempts = "5",
       backOff = @BackOff(delayString = "${orders.delay:4000}", multiplier = 4, maxDelay = 600_000),
+      retryTopicSuffix = "-${orders.group}-retry",
+      dltTopicSuffix = "-${orders.group}-dlt",
       concurrency = "1")
-  @KafkaListener(topics = "${orders.topic}", groupId = "${orders.group}")
+  @KafkaListener(
+      topics = "${orders.topic}",
+      groupId = "${orders.group}",
+      properties = "max.poll.records=1", // All calls of a poll must fit into max.poll.interval.ms.
+      containerPostProcessor = "ordersContainer")
   void consume(String order, Acknowledgment record) {
     Duration pause = circuit.readyIn();
     if (pause.isZero()) {
@@ -47,11 +53,17 @@ class Orders {
   }
 
   @Bean
-  static ContainerCustomizer<Object, Object, ConcurrentMessageListenerContainer<Object, Object>>
-      manualAcks() {
+  static ContainerPostProcessor<Object, Object, ConcurrentMessageListenerContainer<Object, Object>>
+      ordersContainer() {
     return container -> {
-      container.getContainerProperties().setAckMode(AckMode.MANUAL);
-      container.getContainerProperties().setPollTimeout(250); // A pause ends only between polls.
+      var settings = container.getContainerProperties();
+      settings.setAckMode(AckMode.MANUAL);
+      settings.setSyncCommits(false); // The next call does not wait for the commit.
+      settings.setPollTimeout(250); // A pause ends only between polls.
+      if (container.getMainListenerId() != null) {
+        // A record can reach a retry topic before the first consumer of that topic.
+        settings.getKafkaConsumerProperties().setProperty("auto.offset.reset", "earliest");
+      }
     };
   }
 }

@@ -8,11 +8,12 @@ import java.net.InetSocketAddress;
 import java.net.Socket;
 import java.time.Duration;
 import java.util.Map;
+import java.util.Queue;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
-import java.util.concurrent.atomic.AtomicInteger;
 
 /**
  * The dependency: an HTTP server with a fixed number of workers. It also works on requests whose
@@ -32,7 +33,8 @@ final class Warehouse implements AutoCloseable {
   /** The time of each replica's first success since the last change of the condition. */
   final Map<Integer, Long> resumedAt = new ConcurrentHashMap<>();
 
-  final AtomicInteger poisonCalls = new AtomicInteger();
+  /** The order of each call that gets an answer. */
+  final Queue<String> calls = new ConcurrentLinkedQueue<>();
 
   private final HttpServer server;
   private final ExecutorService workers;
@@ -74,8 +76,9 @@ final class Warehouse implements AutoCloseable {
     if (now == Condition.HANGS) {
       return;
     }
-    boolean poison = exchange.getRequestURI().getPath().startsWith("/poison");
-    poisonCalls.addAndGet(poison ? 1 : 0);
+    String order = exchange.getRequestURI().getPath().substring(1);
+    boolean poison = order.startsWith("poison");
+    calls.add(order);
     try (exchange) {
       Thread.sleep(work.toMillis());
       exchange.sendResponseHeaders(now == Condition.ANSWERS_503 ? 503 : poison ? 500 : 204, -1);
