@@ -103,6 +103,8 @@ for language in typescript go elixir; do
 done
 ignores="$pages $(clients_but go rust)" node_step servers bench/servers/check test
 needs=build-services after="typescript-lints elixir-lints" ignores=$pages node_step six-languages tests/conformance/mixed/run
+after="typescript-lints six-languages" ignores="$pages $(clients_but python typescript go)" \
+  node_step defaults tests/conformance/defaults/run
 needs="build-node build-tool-tests" ignores=$for_rust node_step scenarios tests_with_programs $((2 * cores)) '^waiting '
 needs="build-faults build-old-node" ignores=$for_rust \
   node_step upgrade env BUILD=debug scripts/faults upgrade --seconds 1 --seed 1
