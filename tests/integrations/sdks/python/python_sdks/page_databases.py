@@ -36,7 +36,7 @@ def _set_up_django(port: int) -> None:
 
 
 def _check_transaction(page: Any) -> None:
-    with counting(page.db, successes=11):
+    with counting(page.db, successes=2, failures=9):
         assert page.place_order(1, "tea") == 9
         for _ in range(3):
             assert error_of(page.place_order, 1, "tea") == "IntegrityError"
@@ -58,7 +58,7 @@ def _check_fastapi(page: Any, http: Any) -> None:
 
 
 def _check_django(page: Any) -> None:
-    with counting(page.accounts, successes=9), warning_of():
+    with counting(page.accounts, successes=3, failures=6), warning_of():
         assert [error_of(page.sign_up, "ada") for _ in range(7)] == [""] + 6 * ["IntegrityError"]
         evaluated = page.User.objects.all()
         assert page.active_users() == list(evaluated)
@@ -66,10 +66,10 @@ def _check_django(page: Any) -> None:
     with warning_of("QuerySet"):
         page.accounts.call(page.User.objects.all)
 
-    (without_exclude := page.client.circuit("users", page.brama.Policy(adaptive=True))).register()
+    (users := page.client.circuit("users", page.brama.Policy(adaptive=True))).register()
     for work in (lambda: page.User.objects.get(username="bob"), lambda: page.sign_up("ada")):
-        assert error_of(without_exclude.call, work)
-        assert without_exclude.status().data["last_meaning"] == "wrong_request"
+        assert error_of(users.call, work)
+        assert users.status().data["last_meaning"] == "wrong_request"
 
 
 def _check_outage(page: Any, http: Any) -> None:
