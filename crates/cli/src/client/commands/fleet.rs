@@ -125,7 +125,7 @@ async fn dependencies(connection: &Connection, service: String, now: SystemTime)
     print_table(header, response.dependencies.iter().map(row))
 }
 
-/// "-": the circuit is not registered, or the node is older than 0.10.0.
+/// "-": the circuit is not registered.
 fn condition(dependency: &v1::Dependency) -> &'static str {
     convert::condition_named(dependency.condition).map_or("-", |condition| condition.name())
 }
