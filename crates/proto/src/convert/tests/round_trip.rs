@@ -317,7 +317,7 @@ fn registrations_and_configurations_are_converted_with_all_fields() {
             actor: Some("alice".into()),
             origin: Some("deploy".into()),
             deployment: None,
-        default_deployment: None,
+            default_deployment: None,
         };
         let Ok(Command::Register(register)) = register(request) else {
             panic!("a registration");
