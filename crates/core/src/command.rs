@@ -347,8 +347,8 @@ pub struct Register {
 /// Who registers a circuit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Registrant {
-    /// `Fleet.Sync`, or a caller without the role `operate`. From feature level 14 on, also a client
-    /// that follows its deployment.
+    /// `Fleet.Sync`, or a caller without the role `operate`. From feature level 14 on, also a
+    /// client that follows its deployment.
     #[default]
     Program,
     /// A caller of `Circuits.Register` with that role.

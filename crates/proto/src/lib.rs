@@ -1,7 +1,7 @@
 //! The protocols of clients and nodes, and conversions to and from the core's types.
 //!
-//! `src/generated` is compiled from the `.proto` files. `tests/api/generated` writes it. Its enums and
-//! messages get new values and fields with the protocol.
+//! `src/generated` is compiled from the `.proto` files. `tests/api/generated` writes it. Its enums
+//! and messages get new values and fields with the protocol.
 
 pub mod authorization;
 pub mod convert;

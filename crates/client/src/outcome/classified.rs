@@ -31,7 +31,8 @@ pub(crate) fn with_client_error(classify: impl FnOnce() -> Ending) -> Ending {
 pub enum Classified {
     /// The dependency works.
     Success,
-    /// The dependency does not work. The failure has the class that [`Failure::new`] gives the text.
+    /// The dependency does not work. The failure has the class that [`Failure::new`] gives the
+    /// text.
     ///
     /// For an `Ok` result, the text is [the reason](Failure::reason). For an `Err` and for
     /// [`Permit::complete`](crate::Permit::complete), it counts as the text of an error, which

@@ -1,8 +1,8 @@
 //! Compares when circuits open with opossum, the circuit breaker for Node.js: the same calls, and a
 //! failure rate over the same window.
 //!
-//! `tests/integrations/opossum` recorded when opossum opens. It decides after each failed call, Brama after each
-//! report, here two for each bucket. So the times differ a little.
+//! `tests/integrations/opossum` recorded when opossum opens. It decides after each failed call,
+//! Brama after each report, here two for each bucket. So the times differ a little.
 
 use std::iter::Peekable;
 use std::time::Duration;

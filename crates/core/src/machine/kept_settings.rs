@@ -7,7 +7,7 @@
 //! | by a program | the kept ones. The program's, where none are kept |
 //! | by an operator | the new ones over the kept ones |
 //! | with `if_exists = update` | the new ones. For an operator, they also replace `Configure` |
-//! | with a deployment | the new options, and the kept metadata. Kept options that differ count as set by hand |
+//! | with a deployment | new options, kept metadata. Kept options that differ are set by hand |
 //!
 //! [`removed`](super::removed) looks such names up, and [`kept_changes`](super::kept_changes)
 //! changes their settings.

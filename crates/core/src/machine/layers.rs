@@ -178,7 +178,8 @@ impl Machine {
         let hiding = |((target, field), (circuits, example)): ((&Target, Field), (u64, &CircuitName))| {
             let mut layers = self.all_layers(example);
             layers.retain(|layer| layer.settings.value(field).is_some());
-            // Several layers can have rules of classes, and the first need not be the one that hides.
+            // Several layers can have rules of classes, and the first need not be the one that
+            // hides.
             let wanted = Settings::from(wanted.get(target)?.clone());
             let by = (layers.iter()).find(|layer| wanted.is_hidden_by(field, &layer.settings));
             Some(Hiding {

@@ -10,7 +10,8 @@
 //! old log. Those never change, so they are never updated.
 //!
 //! To update the scripts after an intended change, run
-//! `UPDATE_GOLDENFILES=1 cargo test -p brama-core --test machine golden::newest`, and review the diff.
+//! `UPDATE_GOLDENFILES=1 cargo test -p brama-core --test machine golden::newest`.
+//! Then review the diff.
 
 mod arguments;
 mod commands;

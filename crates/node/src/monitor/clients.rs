@@ -269,8 +269,8 @@ impl Clients {
     }
 
     /// Those of the circuits that a client of another service watches or has called lately. Just
-    /// after its start, the node has not heard from all its clients, so it names each older circuit.
-    /// Blocks for some milliseconds. The response has no header.
+    /// after its start, the node has not heard from all its clients, so it names each older
+    /// circuit. Blocks for some milliseconds. The response has no header.
     pub(crate) fn shared(
         &self,
         service: &str,

@@ -1,5 +1,5 @@
-//! The condition of a circuit in the answers of a node. `tests/operations/dashboard` follows it with real
-//! clients.
+//! The condition of a circuit in the answers of a node. `tests/operations/dashboard` follows it
+//! with real clients.
 
 use std::time::Duration;
 

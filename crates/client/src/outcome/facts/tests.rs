@@ -122,7 +122,8 @@ fn a_url_has_no_facts() {
     );
 }
 
-/// tests/integrations/sdks runs tokio-postgres and redis. The other texts follow the sources of their crates.
+/// tests/integrations/sdks runs tokio-postgres and redis. The other texts follow the sources of
+/// their crates.
 #[test]
 fn the_texts_of_drivers_have_their_meanings() {
     for text in [

@@ -78,7 +78,8 @@ impl<'a> Arguments<'a> {
         Ok(Some(entries.collect::<Result<_>>()?))
     }
 
-    /// `classes="timeout:3, 404:ignored, 500:off, 410:none"`. `replace=true`: they are the only rules.
+    /// `classes="timeout:3, 404:ignored, 500:off, 410:none"`. `replace=true`: they are the only
+    /// rules.
     fn class_rules(&mut self) -> Result<Option<ClassRules>> {
         let Some(pairs) = self.pairs("classes")? else {
             return Ok(None);
