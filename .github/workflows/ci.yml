@@ -42,7 +42,7 @@ jobs:
           - { job: elixir, steps: elixir-lints elixir elixir-sdks }
           - { job: java, steps: java java-comparison java-sdks }
           - { job: recipes, steps: proxy queues-lints queues }
-          - { job: rust, steps: rust rust-sdks six-languages }
+          - { job: rust, steps: rust rust-sdks six-languages defaults }
           - { job: project, steps: dependencies packaging-lints scripts }
     steps:
       - uses: actions/checkout@v5
