@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use brama_core::circuit::StateName;
-use brama_core::policy::{ClassRule, ClassRules, Expiry, ExpiryStrategy, Window, built_in};
+use brama_core::policy::{ClassRule, ClassRules, Expiry, ExpiryStrategy, Policy, Window, built_in};
 use brama_core::{Name, Refusal};
 
 use crate::v1;
@@ -144,10 +144,16 @@ fn class_rules(message: v1::ClassRules) -> Result<ClassRules, Refusal> {
         let problem = format!("has {class:?} in `rules` and in `remove`");
         return Err(Refusal::invalid("policy.classes", problem));
     }
-    Ok(match message.replace {
-        true => rules.replacing(),
-        false => (message.remove.iter()).fold(rules, |rules, class| rules.without(class)),
-    })
+    let rules = (message.remove.iter()).fold(rules, |rules, class| rules.without(class));
+    if !message.replace {
+        return Ok(rules);
+    }
+    // `replacing` forgets the removed classes, so no later check sees their names.
+    let policy = Policy {
+        classes: Some(rules.clone()),
+        ..Policy::default()
+    };
+    policy.validate().map(|()| rules.replacing())
 }
 
 fn layer_rules_message(rules: &ClassRules) -> v1::ClassRules {

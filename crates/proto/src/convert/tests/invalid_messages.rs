@@ -26,11 +26,15 @@ fn class(name: &str, kind: Kind) -> Option<v1::ClassRules> {
 fn invalid_removals_of_rules_are_rejected() {
     let many = (0..17).map(|n| n.to_string()).collect();
     for remove in [vec!["404".to_owned()], vec![String::new()], many] {
-        let message = v1::Policy {
-            classes: class("404", Kind::Ignored(true)).map(|rules| v1::ClassRules { remove, ..rules }),
-            ..Default::default()
-        };
-        assert_eq!(field(policy(Some(message))), "policy.classes");
+        for replace in [false, true] {
+            let mut rules = class("404", Kind::Ignored(true)).unwrap();
+            (rules.remove, rules.replace) = (remove.clone(), replace);
+            let message = v1::Policy {
+                classes: Some(rules),
+                ..Default::default()
+            };
+            assert_eq!(field(policy(Some(message))), "policy.classes");
+        }
     }
 }
 
