@@ -150,6 +150,7 @@ def test_a_blocked_loop_excuses_the_silence_of_a_stream(
 
     async def main() -> None:
         await circuit.call_async(asyncio.sleep, 0.01)
+        clock.advance(0.01)  # A success at the same instant would excuse the stream.
         asyncio.get_running_loop().call_later(2.25, clock.advance, float(blocked))
         with pytest.raises(asyncio.TimeoutError):
             await asyncio.wait_for(read(), 3)
