@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from contextlib import ExitStack, suppress
 from queue import Empty, SimpleQueue
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 import pika
 from pika.connection import Parameters
@@ -20,6 +20,10 @@ class Message(NamedTuple):
     method: Basic.Deliver
     properties: pika.BasicProperties
     body: bytes
+
+    @property
+    def tag(self) -> int:
+        return cast(int, self.method.delivery_tag)  # Each delivered message has one.
 
 
 class Inbox:
@@ -63,7 +67,7 @@ class Inbox:
     def acknowledge(self, message: Message) -> None:
         if self._stop.is_set():
             self._cancel()  # Otherwise the acknowledgement brings a further message.
-        self._channel.basic_ack(message.method.delivery_tag)
+        self._channel.basic_ack(message.tag)
 
     def move(self, message: Message, target: str) -> None:
         """Returns at once. The message is acknowledged when the broker has confirmed its copy."""
@@ -87,7 +91,7 @@ class Inbox:
                 self._answer()  # Its Basic.Ack must not confirm the next copy.
                 raise LookupError(f"the queue {target} does not exist")
             if isinstance(answer, Basic.Ack):
-                self._channel.basic_ack(message.method.delivery_tag)
+                self._channel.basic_ack(message.tag)
                 return
             time.sleep(1)  # The queue is full.
 
