@@ -66,14 +66,16 @@ defmodule Brama.ClusterTest do
   end
 
   test "a call lets the policy follow the deployment after another use", %{id: id} do
-    {_, 0} = brama(["register", id, "--max-attempts", "2"])
+    {:ok, _} = Brama.register(id, max_attempts: 2)
+    restart_client(:cluster)
     assert Brama.call(id, fn -> :ok end) == :ok
     assert Brama.call(id, fn -> :ok end, max_attempts: 9, follow_deployment: true) == :ok
     assert eventually(fn -> stored(id)["policy"]["max_attempts"] == 9 end)
   end
 
   test "the defaults of a VM can follow the deployment", %{id: id} do
-    {_, 0} = brama(["register", id, "--max-attempts", "2", "--expiry", "90s"])
+    {:ok, _} = Brama.register(id, max_attempts: 2, expiry: 90_000)
+    restart_client(:cluster)
     assert {:error, %Brama.Error{}} = Brama.configure(follow_deployment: "yes")
     Brama.configure(max_attempts: 9, follow_deployment: true)
     assert {:ok, %{max_attempts: 9, expiry: 60_000}} = Brama.register(id)
