@@ -277,13 +277,13 @@ impl Replica {
             }
             match tokio::time::timeout_at(deadline, parts.proposer.read_index()).await {
                 Ok(Some(index)) => {
-                    return self
-                        .wait_for_state(
-                            |applied| applied.index >= index,
-                            deadline,
-                            || format!("log index {index}"),
-                        )
-                        .await;
+                    let has_index = |applied: &Applied| applied.index >= index;
+                    self.wait_for_state(has_index, deadline, || format!("log index {index}"))
+                        .await?;
+                    // Before its first command, a new cluster lacks its level and its defaults.
+                    if self.read(|machine| machine.cluster_id().is_some()) {
+                        return Ok(());
+                    }
                 }
                 Ok(None) => {}
                 Err(_) => return Err(ReadError::NoLeader),

@@ -1,13 +1,14 @@
 //! What an operator sees when the state of one node differs from the others.
 
 use std::fs;
+use std::net::TcpStream;
 use std::path::Path;
 
 use brama_core::format::snapshot::Frozen;
 use brama_core::{Batch, CircuitName, Machine};
-use brama_harness::processes::Cluster;
+use brama_harness::processes::{Cluster, Node};
 
-use crate::support::{brama, eventually, run, three_nodes, try_run};
+use crate::support::{brama, eventually, http, run, three_nodes, try_run};
 
 /// Changes the state in the newest snapshot of a stopped node. The file itself stays valid.
 fn change_snapshot(data_dir: &Path) {
@@ -113,4 +114,31 @@ fn a_node_with_a_different_state_exits_with_1_and_does_not_start_again() {
     ] {
         assert!(message.contains(part), "{message} does not contain {part:?}");
     }
+}
+
+#[test]
+fn no_node_of_a_new_cluster_answers_before_the_first_command() {
+    let options = three_nodes("");
+    let cluster = Cluster::prepare(&options);
+    // A slow disk prolongs the time between the election and the first command.
+    let slow_disk = vec![("FAILPOINTS".to_owned(), "flush.before=1+->sleep(100)".to_owned())];
+    let nodes = [0, 1, 2].map(|i| {
+        let node = Node::new(options.binary.clone(), cluster.node(i).spec.clone());
+        node.with_env(slow_disk.clone())
+    });
+    for node in &nodes {
+        node.start().expect("brama starts");
+    }
+    std::thread::scope(|scope| {
+        for endpoint in cluster.endpoints() {
+            scope.spawn(move || {
+                eventually(|| TcpStream::connect(&endpoint).ok());
+                eventually(|| {
+                    let (status, body) = http::request(&endpoint, "POST", "/v1/client/sync", "{}");
+                    assert!(!body.contains("feature level"), "{body}");
+                    (status == 200).then_some(())
+                });
+            });
+        }
+    });
 }
