@@ -273,6 +273,11 @@ impl Gate {
         self.view.state
     }
 
+    /// Whether calls are limited because the dependency throttles them.
+    pub(crate) fn is_throttled(&self) -> bool {
+        self.view.is_throttled
+    }
+
     pub(crate) fn obeyed_state(&self) -> Option<StateName> {
         self.obeyed_state
     }

@@ -35,6 +35,8 @@ pub(crate) struct Registration {
     was_registered: bool,
     /// When the cluster last refused the registration to a call.
     refused_at: Option<Instant>,
+    /// Whether the last answer to a registration was a refusal of the token, or a limit.
+    pub(crate) is_refused: bool,
     /// Whether the program's policy was refused. No call then creates the circuit without one.
     pub(crate) has_invalid_policy: bool,
 }
@@ -102,7 +104,7 @@ impl Registration {
 
     /// The cluster has the circuit. Returns whether the client must still declare its policy.
     pub(super) fn on_registered(&mut self) -> bool {
-        self.was_registered = true;
+        (self.was_registered, self.is_refused) = (true, false);
         self.must_declare()
     }
 
@@ -170,10 +172,16 @@ impl Registration {
     }
 
     /// The cluster has refused it, so the state `before` applies again.
+    ///
+    /// A first policy outlasts the refusal of a token or a limit. The offline breaker uses it, and
+    /// a call would otherwise create the circuit without it, once the cluster allows that.
     pub(crate) fn refuse(&mut self, register: &Arc<Register>, before: Self) {
-        if self.is_current(register) {
+        if self.is_refused && register.if_exists == IfExists::Keep && !before.is_set() {
+            self.confirm(register);
+        } else if self.is_current(register) {
             *self = Self {
                 was_registered: self.was_registered,
+                is_refused: self.is_refused,
                 ..before
             };
         }

@@ -70,6 +70,8 @@ pub(super) struct CachedView {
     pub(super) ramp: Option<(v1::ViewRamp, Instant)>,
     /// Why the cluster sheds calls, if it does. `ramp` then has the admitted share.
     pub(super) shedding: Option<Arc<str>>,
+    /// Whether the shedding is the limit of a quota. Its reason says "overloaded" all the same.
+    pub(super) is_throttled: bool,
     /// What to tell the callers whose calls shedding rejects.
     pub(super) shedding_rejection: Option<SheddingRejection>,
     /// The limit on running calls. If it is set, it decides instead of the share in `ramp`.
@@ -233,6 +235,8 @@ impl CachedView {
             retry_at: after_ms(view.retry_after_ms, now),
             ramp: view.ramp.map(|ramp| (ramp, now)),
             limit: view.limit,
+            is_throttled: view.shedding.as_ref().is_some_and(|shedding| shedding.throttled)
+                && view.rejection.as_ref().is_none_or(|rejection| !rejection.down),
             shedding: view
                 .shedding
                 .as_ref()

@@ -119,6 +119,14 @@ impl Circuit {
         }
     }
 
+    /// Whether the cluster has refused to register the circuit, because of the token or of a limit.
+    /// Its calls are then decided as [`OnUnreachable`](crate::OnUnreachable) says.
+    pub fn is_refused(&self) -> bool {
+        self.cached().is_ok_and(|cached| {
+            cached.read(|gate| gate.registration.is_refused && gate.known_state().is_none())
+        })
+    }
+
     pub(crate) fn client(&self) -> &Client {
         &self.client
     }

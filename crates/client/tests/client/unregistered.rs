@@ -73,6 +73,24 @@ async fn a_circuit_that_the_cluster_refuses_later_has_a_local_breaker() {
     cluster.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_circuit_without_room_keeps_the_policy_of_its_program() {
+    let cluster = Cluster::start(Options::default().with(&[("limits.max_circuits", "1")])).await;
+    let settings = patient().endpoints([cluster.address(0).to_string()]);
+    let client = settings.connect().await.unwrap();
+    let [first, second] = ["first", "second"].map(|name| client.circuit(name));
+    let policy = Policy::new().max_attempts(2);
+    first.register_with(policy.clone()).await.unwrap();
+    let error = second.register_with(policy).await.unwrap_err();
+    assert!(matches!(error, Error::LimitReached { .. }), "{error:?}");
+    assert_eq!([first.is_refused(), second.is_refused()], [false, true]);
+    for is_rejected in [false, false, true] {
+        let error = second.call(async { Err::<(), _>("boom") }).await.unwrap_err();
+        assert_eq!(error.is_rejected(), is_rejected, "{error:?}");
+    }
+    cluster.stop().await;
+}
+
 /// Such a function cannot wait for the cluster in the only thread of a runtime.
 #[tokio::test(start_paused = true)]
 async fn functions_that_are_not_async_are_called_before_their_circuit_is_registered() {

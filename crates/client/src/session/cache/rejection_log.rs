@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use brama_core::CircuitName;
+use brama_core::status::shedding::SheddingCause;
 use brama_proto::convert::escaped;
 use parking_lot::Mutex;
 
@@ -94,7 +95,7 @@ impl Rejections {
             let mut lines = log.lines.lock();
             lines.begin_period(now);
             if has_news {
-                self.tell(name, gate.is_missing(), &mut lines, now);
+                self.tell(name, gate, &mut lines, now);
             }
         }
         // A ramp ends without a message, a line can be delayed, and counts need their line.
@@ -104,7 +105,7 @@ impl Rejections {
         is_due || has_news
     }
 
-    fn tell(&mut self, name: &CircuitName, is_missing: bool, lines: &mut Lines, now: Instant) {
+    fn tell(&mut self, name: &CircuitName, gate: &Gate, lines: &mut Lines, now: Instant) {
         if self.cause.is_some() {
             (self.is_named, self.quiet_until) = (lines.room > 0, Some(now + PERIOD));
         }
@@ -112,11 +113,15 @@ impl Rejections {
             Some((cause, shedding_reason)) => Line::Rejects {
                 name: name.clone(),
                 cause,
-                shedding_reason,
+                // Programs know a limit by the text of its rejections, so that stays.
+                shedding_reason: match gate.is_throttled() {
+                    true => Some(SheddingCause::Throttling.reason().into()),
+                    false => shedding_reason,
+                },
                 last_failure: (self.last_failure.clone())
                     .and_then(|(text, at)| (now < at + MAX_FAILURE_AGE).then_some(text)),
             },
-            None if is_missing => Line::Missing(name.clone()),
+            None if gate.is_missing() => Line::Missing(name.clone()),
             None => Line::Admits(name.clone()),
         };
         match (self.is_named, &self.cause) {

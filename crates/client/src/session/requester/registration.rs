@@ -120,7 +120,12 @@ pub(crate) async fn send_register(
     };
     let result = retry::call(pool, request.idempotency(), deadline, request, attempt).await;
     if !result.as_ref().is_err_and(|failed| failed.error.is_temporary()) {
-        circuit.change(|gate, _| gate.registration.on_declared(follows));
+        let error = result.as_ref().err().map(|failed| &failed.error);
+        circuit.change(|gate, _| {
+            gate.registration.on_declared(follows);
+            gate.registration.is_refused =
+                matches!(error, Some(Error::Denied { .. } | Error::LimitReached { .. }));
+        });
     }
     let response = result.inspect_err(|failed| {
         if !failed.error.is_temporary() && !matches!(failed.error, Error::AlreadyRegistered { .. }) {
