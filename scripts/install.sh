@@ -2,15 +2,18 @@
 
 is_installed() {
   case $1 in
+    awscli) aws --version ;;
     dnsmasq-base) command -v dnsmasq ;;
     iproute2) command -v ip ;;
     libnginx-mod-http-echo) [ -e /usr/lib/nginx/modules/ngx_http_echo_module.so ] ;;
+    libnss-wrapper) compgen -G '/usr/lib/*/libnss_wrapper.so' ;;
     nftables) command -v nft ;;
     nodejs) command -v node ;;
     php-cli) command -v php ;;
     php-curl) php --re curl ;;
     postgresql) compgen -G '/usr/lib/postgresql/*/bin/initdb' ;;
     python3-venv) python3 -c 'import venv, ensurepip' ;;
+    tinyproxy-bin) command -v tinyproxy ;;
     uwsgi-plugin-python3) command -v uwsgi_python3 ;;
     *) command -v "$1" ;;
   esac > /dev/null 2>&1

@@ -22,9 +22,9 @@ pages="$notes README.md docs"
 # The steps install these too, but one installation is quicker than twenty. It also updates no
 # library after a step has passed with it.
 install_packages() {
-  have chromium curl dnsmasq-base faketime gunicorn haproxy iproute2 libnginx-mod-http-echo nats-server nftables \
-    nginx nodejs npm openssl pgbouncer php-cli php-curl postgresql prometheus prometheus-alertmanager python3 \
-    python3-venv rabbitmq-server redis-server ruby shellcheck uwsgi-plugin-python3 valgrind zstd || true
+  have chromium curl dnsmasq-base faketime gunicorn haproxy iproute2 libnginx-mod-http-echo libnss-wrapper nats-server \
+    nftables nginx nodejs npm openssl pgbouncer php-cli php-curl postgresql prometheus prometheus-alertmanager python3 \
+    python3-venv rabbitmq-server rclone redis-server ruby shellcheck tinyproxy-bin uwsgi-plugin-python3 valgrind zstd || true
 }
 
 # `tests_with_programs JOBS PATTERN`: a test skips itself if it misses one of these packages.

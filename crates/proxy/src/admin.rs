@@ -1,13 +1,13 @@
 //! The health check and the metrics, on an address of their own.
 //!
-//! The health check says only that the proxy runs. A restart would help neither an open circuit nor
-//! an unreachable cluster.
+//! The status of the health check says only that the proxy runs. A restart would help neither an
+//! open circuit, nor a refused one, nor an unreachable cluster.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::sync::Arc;
 use std::time::Duration;
 
-use brama_client::{Client, Mode};
+use brama_client::{CircuitName, Client, Mode};
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -17,17 +17,22 @@ use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::caller::Shared;
 use crate::limits::MAX_HEAD_BYTES;
+use crate::metrics::{self, Shown};
 
 /// A further connection closes the oldest one, so idle ones cannot fail a health check.
 pub(crate) const MAX_CONNECTIONS: usize = 32;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Answers one request.
-pub(crate) async fn serve(stream: TcpStream, shared: Arc<Shared>, client: Client) {
-    let service =
-        service_fn(|request| std::future::ready(Ok::<_, Infallible>(respond(&request, &shared, &client))));
+pub(crate) async fn serve(
+    stream: TcpStream,
+    circuits: impl Fn() -> BTreeMap<CircuitName, Shown>,
+    client: Client,
+) {
+    let service = service_fn(|request| {
+        std::future::ready(Ok::<_, Infallible>(respond(&request, &circuits(), &client)))
+    });
     let connection = Builder::new()
         .keep_alive(false)
         .half_close(true)
@@ -38,16 +43,17 @@ pub(crate) async fn serve(stream: TcpStream, shared: Arc<Shared>, client: Client
     let _ = timeout(CONNECTION_TIMEOUT, connection).await;
 }
 
-fn respond(request: &Request<Incoming>, shared: &Shared, client: &Client) -> Response<String> {
+fn respond(
+    request: &Request<Incoming>,
+    circuits: &BTreeMap<CircuitName, Shown>,
+    client: &Client,
+) -> Response<String> {
     let reads = [Method::GET, Method::HEAD].contains(request.method());
     let (status, text) = match request.uri().path() {
-        "/healthz" if reads => (StatusCode::OK, "ok\n".to_owned()),
+        "/healthz" if reads => (StatusCode::OK, health(circuits)),
         "/metrics" if reads => {
             let is_connected = client.health().mode == Mode::Connected;
-            (
-                StatusCode::OK,
-                shared.metrics.page(&shared.settings.circuit, is_connected),
-            )
+            (StatusCode::OK, metrics::page(circuits, is_connected))
         }
         _ => (
             StatusCode::NOT_FOUND,
@@ -59,4 +65,11 @@ fn respond(request: &Request<Incoming>, shared: &Shared, client: &Client) -> Res
     let format = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     response.headers_mut().insert(CONTENT_TYPE, format);
     response
+}
+
+fn health(circuits: &BTreeMap<CircuitName, Shown>) -> String {
+    let refused = circuits.iter().filter(|(_, shown)| shown.is_refused);
+    refused.fold("ok\n".to_owned(), |text, (circuit, _)| {
+        text + &format!("the cluster has refused the circuit {circuit}, so this proxy decides alone\n")
+    })
 }

@@ -1,8 +1,12 @@
 //! The parsers of the proxy, for the fuzz targets. Each function panics if a check fails.
 
+mod framing;
+
+pub use self::framing::framing;
 use crate::limits::{MAX_ERROR_BYTES, MAX_HEAD_BYTES, MAX_HEADERS};
 use crate::message::division::PLAIN_LINE;
 use crate::message::origin::Origin;
+use crate::message::pages::Door;
 use crate::message::screen::Screen;
 use crate::message::{error_codes, headers};
 use crate::problem::Problem;
@@ -43,17 +47,29 @@ fn header_names(block: &[u8]) -> Vec<String> {
         .collect()
 }
 
+fn origin() -> Origin {
+    "https://a.example/v1".parse().expect("a valid URL")
+}
+
+fn door(origin: &Origin) -> Door<'_> {
+    Door {
+        origin,
+        aliases: Some(&[]),
+        allows_pages: false,
+    }
+}
+
 fn screened(bytes: &[u8], read_size: usize) -> Vec<Screened> {
-    let origin = "https://a.example/v1".parse().expect("a valid URL");
+    let origin = origin();
     let (mut screen, mut requests) = (Screen::default(), Vec::<Screened>::new());
     for read in bytes.chunks(read_size) {
         screen.push(read);
         loop {
             if !screen.is_in_request() {
-                let Some(verdict) = screen.next_request(&origin) else {
+                let Some(verdict) = screen.next_request(door(&origin)) else {
                     break;
                 };
-                requests.push(verdict.map(|start| (start.0, Vec::new())));
+                requests.push(verdict.map(|start| (start.bytes, Vec::new())));
             }
             let Some(Ok((_, request))) = requests.last_mut() else {
                 return requests;
@@ -66,7 +82,7 @@ fn screened(bytes: &[u8], read_size: usize) -> Vec<Screened> {
     requests
 }
 
-/// Parses the URL of an upstream, and resolves a target with it. Returns the error of the URL.
+/// Parses an upstream's URL, and reads a target or a redirect with it. Returns the URL's error.
 pub fn target(upstream: &str, target: &[u8]) -> Option<String> {
     let origin = match upstream.parse::<Origin>() {
         Ok(origin) => origin,
@@ -80,6 +96,9 @@ pub fn target(upstream: &str, target: &[u8]) -> Option<String> {
                 .host()
                 .is_some_and(|own| own.eq_ignore_ascii_case(authority.host()))
         );
+    }
+    if let Some(path) = origin.through_proxy(target) {
+        assert!(matches!(path.as_bytes(), [b'/', rest @ ..] if !rest.starts_with(b"/")));
     }
     None
 }

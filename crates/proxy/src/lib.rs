@@ -1,8 +1,8 @@
 //! A sidecar that guards the HTTP requests of any program with an adaptive circuit.
 //!
-//! One [`Proxy`] has one listener, one upstream and one circuit. It is a program of the Rust
-//! client, and decides nothing itself: it asks for a permit, forwards the request, and reports
-//! what the upstream did. docs/service/proxy.md describes it for users.
+//! A [`Proxy`] has a listener, an upstream and a circuit for each dependency. It is a program of
+//! the Rust client, and decides nothing itself: it asks for a permit, forwards the request, and
+//! reports what the upstream did. docs/service/proxy.md describes it for users.
 //!
 //! ```text
 //!  caller ──► screen ──► hyper ──► exchange ──► hyper ──► upstream
@@ -12,6 +12,9 @@
 //!
 //! Each connection of a caller has one task and one timer, and so no request needs either. Each
 //! connection to the upstream has one task.
+//!
+//! A reload builds all dependencies again, and then replaces them at once. Listeners and
+//! connections stay. A request ends with the dependency with which it has begun.
 
 // From the lowest layer to the highest. A module imports only those before it.
 mod limits;
@@ -22,18 +25,30 @@ mod message;
 mod metrics;
 mod settings;
 
+mod error_log;
+mod habits;
+
 mod guard;
 mod upstream;
+
+mod dependency;
+mod file;
 
 mod caller;
 
 mod admin;
+mod listener;
+mod ports;
+mod reload;
 mod server;
 
 #[cfg(feature = "fuzzing")]
 #[doc(hidden)]
 pub mod fuzzing;
 
+pub use crate::file::FileError;
 pub use crate::message::origin::{Origin, OriginError};
+pub use crate::reload::{Environment, Reloader};
 pub use crate::server::Proxy;
-pub use crate::settings::{Settings, StartError};
+pub use crate::settings::{Config, RouteSettings, Settings, StartError};
+pub use crate::upstream::forward_proxy::ProxyVariables;

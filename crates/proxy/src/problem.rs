@@ -8,6 +8,7 @@ use http::StatusCode;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     BadRequest,
+    WebPage,
     RequestTimeout,
     WrongHost,
     HeadTooLarge,
@@ -29,8 +30,9 @@ pub(crate) struct Problem {
 
 impl Kind {
     /// In the order of the variants.
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::BadRequest,
+        Self::WebPage,
         Self::RequestTimeout,
         Self::WrongHost,
         Self::HeadTooLarge,
@@ -45,6 +47,7 @@ impl Kind {
     pub(crate) fn status_and_code(self) -> (StatusCode, &'static str) {
         match self {
             Self::BadRequest => (StatusCode::BAD_REQUEST, "bad_request"),
+            Self::WebPage => (StatusCode::FORBIDDEN, "web_page"),
             Self::RequestTimeout => (StatusCode::REQUEST_TIMEOUT, "request_timeout"),
             Self::WrongHost => (StatusCode::MISDIRECTED_REQUEST, "wrong_host"),
             Self::HeadTooLarge => (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "head_too_large"),

@@ -2,50 +2,35 @@
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::future::poll_fn;
 use std::net::SocketAddr;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use std::{fmt, io};
 
 use brama_client::Client;
+use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
-use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::task::JoinSet;
+use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
-use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::admin;
-use crate::caller::{Shared, connection, linger};
-use crate::guard::Guard;
+use crate::caller::linger;
 use crate::limits::LINGER_PAUSE;
 use crate::message::responses;
-use crate::metrics::Metrics;
-use crate::problem::Kind;
-use crate::settings::{Settings, StartError};
-use crate::upstream::connector::Connector;
-use crate::upstream::pool::Pool;
+use crate::ports::{Accepted, Ports};
+use crate::reload::{Environment, MAX_REFUSALS, Reloader};
+use crate::settings::{Config, StartError};
 
-/// Connections that wait to be accepted.
-const BACKLOG: u32 = 4096;
-/// The most connections over the limit that get their refusal at once. A further one closes the
-/// oldest.
-const MAX_REFUSALS: usize = 64;
 /// The pause after a failure to accept, as when the process has no file descriptor left.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A proxy that listens. Connections wait until [`Proxy::run`] serves them.
 pub struct Proxy {
-    listener: Listener,
-    admin: Option<Listener>,
-    shared: Arc<Shared>,
+    ports: Arc<Mutex<Ports>>,
     client: Client,
-}
-
-struct Listener {
-    socket: TcpListener,
-    address: SocketAddr,
 }
 
 /// The newest tasks of a kind.
@@ -53,156 +38,106 @@ struct Listener {
 struct Newest(VecDeque<AbortOnDropHandle<()>>);
 
 impl Proxy {
-    /// The file descriptors that a proxy needs besides two for each connection of a caller.
-    pub const SPARE_DESCRIPTORS: usize = MAX_REFUSALS + admin::MAX_CONNECTIONS + 64;
-
-    /// Listens, and registers the circuit with `client`. It waits for the cluster for at most half
+    /// Listens, and registers the circuits with `client`. It waits for the cluster for at most half
     /// a second, and does not need it.
     ///
     /// # Errors
     /// [`StartError::Listen`], or another [`StartError`] for a wrong setting.
-    pub async fn start(settings: Settings, client: Client) -> Result<Self, StartError> {
-        settings.check()?;
-        let listener = Listener::bind(settings.listen)?;
-        let admin = settings.admin_listen.map(Listener::bind).transpose()?;
-        let pool = Pool::new(Connector::new(&settings, listener.address)?);
-        let (circuit, metrics) = (client.named(settings.circuit.clone()), Arc::<Metrics>::default());
-        let shared = Shared {
-            guard: Guard::start(circuit, settings.timeout, metrics.clone()).await?,
-            settings,
-            pool,
-            metrics,
-            stopping: CancellationToken::new(),
-        };
-        Ok(Self {
-            listener,
-            admin,
-            shared: Arc::new(shared),
-            client,
-        })
+    pub async fn start(
+        config: Config,
+        environment: Environment,
+        client: Client,
+    ) -> Result<(Self, Reloader), StartError> {
+        let mut reloader = Reloader::new(environment, client.clone())?;
+        reloader.reload(config).await?;
+        let ports = reloader.ports.clone();
+        Ok((Self { ports, client }, reloader))
     }
 
-    /// The address for callers.
-    pub fn address(&self) -> SocketAddr {
-        self.listener.address
+    /// The addresses for callers, in the order of the dependencies.
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        let ports = self.ports.lock();
+        let listeners = ports.ports.iter().flat_map(|port| &port.listener);
+        listeners.map(|listener| listener.address).collect()
     }
 
     /// The address of the health check and the metrics, if there is one.
     pub fn admin_address(&self) -> Option<SocketAddr> {
-        self.admin.as_ref().map(|admin| admin.address)
+        self.ports.lock().admin.as_ref().map(|admin| admin.address)
     }
 
-    /// Serves until `stop` completes. Then it accepts no more connections, and lets running
-    /// requests finish until `cut` completes. `cut` is first polled after `stop`.
+    /// Serves until `stop` completes. Then it lets running requests finish, until the drain timeout
+    /// has passed or `cut` completes. `cut` is first polled after `stop`.
     ///
     /// Afterwards the client has the outcomes of all calls. [`Client::close`] reports them.
     pub async fn run(self, stop: impl Future<Output = ()>, cut: impl Future<Output = ()>) {
-        let (shared, mut connections) = (&self.shared, JoinSet::new());
         let serve = async {
-            tokio::select! {
-                never = accept_callers(self.listener, shared, &mut connections) => match never {},
-                () = stop => {}
-            }
-            shared.stopping.cancel();
-            tokio::select! {
-                biased;
-                () = cut => {
-                    let calls = shared.metrics.running_calls.load(Relaxed);
-                    tracing::warn!(calls, "the proxy stops before all connections have ended");
-                }
-                () = async { while connections.join_next().await.is_some() {} } => {}
-            }
-            connections.shutdown().await;
+            stop.await;
+            self.stop(pin!(cut)).await;
         };
         tokio::select! {
+            biased;
             () = serve => {}
-            never = accept_admins(self.admin, shared, &self.client) => match never {},
-            never = close_expired(shared) => match never {},
+            never = self.accept() => match never {},
+            never = self.tidy() => match never {},
         }
+        *self.ports.lock() = Ports::default();
     }
-}
 
-impl fmt::Debug for Proxy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Proxy")
-            .field("settings", &self.shared.settings)
-            .finish_non_exhaustive()
-    }
-}
-
-async fn accept_callers(
-    listener: Listener,
-    shared: &Arc<Shared>,
-    connections: &mut JoinSet<()>,
-) -> Infallible {
-    let limit = shared.settings.max_connections;
-    let full = Kind::TooManyConnections.because(format!("the proxy has its limit of {limit} connections"));
-    let (refusal, mut refusals) = (Arc::<[u8]>::from(responses::encoded(&full)), Newest::default());
-    loop {
-        let stream = listener.accept().await;
-        while connections.try_join_next().is_some() {}
-        if connections.len() < limit {
-            connection::spawn(stream, shared.clone(), connections);
-        } else {
-            shared.metrics.count_error(full.kind);
-            refusals.spawn(MAX_REFUSALS, refuse(stream, refusal.clone()));
-            // The refusal is written before further ones can displace it.
-            tokio::task::yield_now().await;
+    /// The service manager starts the next proxy only after this one. The callers of its sockets
+    /// would wait for the end of the longest stream, so they are served until then.
+    async fn stop(&self, mut cut: Pin<&mut impl Future<Output = ()>>) {
+        let mut has_listeners = false;
+        for port in &mut self.ports.lock().ports {
+            port.current.load().stopping.cancel();
+            port.listener.take_if(|listener| !listener.is_inherited);
+            has_listeners |= port.listener.is_some();
         }
-    }
-}
-
-async fn refuse(mut stream: TcpStream, refusal: Arc<[u8]>) {
-    if let Ok(Ok(())) = timeout(LINGER_PAUSE, stream.write_all(&refusal)).await {
-        linger::close(&mut stream).await;
-    }
-}
-
-async fn accept_admins(listener: Option<Listener>, shared: &Arc<Shared>, client: &Client) -> Infallible {
-    let Some(listener) = listener else {
-        return std::future::pending().await;
-    };
-    let mut connections = Newest::default();
-    loop {
-        let stream = listener.accept().await;
-        connections.spawn(
-            admin::MAX_CONNECTIONS,
-            admin::serve(stream, shared.clone(), client.clone()),
-        );
-        tokio::task::yield_now().await;
-    }
-}
-
-async fn close_expired(shared: &Shared) -> Infallible {
-    loop {
-        sleep(Duration::from_secs(1)).await;
-        shared.pool.close_expired();
-    }
-}
-
-impl Listener {
-    fn bind(address: SocketAddr) -> Result<Self, StartError> {
-        let bind = || -> io::Result<Self> {
-            let socket = if address.is_ipv4() {
-                TcpSocket::new_v4()
-            } else {
-                TcpSocket::new_v6()
-            }?;
-            socket.set_reuseaddr(true)?;
-            socket.bind(address)?;
-            Ok(Self {
-                address: socket.local_addr()?,
-                socket: socket.listen(BACKLOG)?,
-            })
+        let limit = self.ports.lock().drain_timeout;
+        tracing::info!("stopping: running requests go on for up to {limit:?}");
+        let is_cut = has_listeners && self.drain(limit, cut.as_mut()).await;
+        for port in &mut self.ports.lock().ports {
+            port.listener = None;
+        }
+        match is_cut {
+            true => self.drain(limit, std::future::ready(())).await,
+            false => self.drain(limit, cut).await,
         };
-        bind().map_err(|source| StartError::Listen { address, source })
     }
 
-    async fn accept(&self) -> TcpStream {
-        let mut has_warned = false;
+    /// Waits for the connections that are open now, and closes the rest of them after `limit`.
+    /// Returns whether `cut` has completed.
+    async fn drain(&self, limit: Duration, cut: impl Future<Output = ()>) -> bool {
+        let mut tasks: Vec<_> = self.ports.lock().connections().collect();
+        let is_cut = tokio::select! {
+            biased;
+            () = cut => true,
+            _ = timeout(limit, poll_fn(|cx| self.ports.lock().poll_ended(&mut tasks, cx))) => false,
+        };
+        let connections = self.ports.lock().cut(&tasks);
+        if connections > 0 {
+            tracing::warn!(connections, "the proxy stops before all connections have ended");
+            poll_fn(|cx| self.ports.lock().poll_ended(&mut tasks, cx)).await;
+        }
+        is_cut
+    }
+
+    async fn accept(&self) -> Infallible {
+        let (mut refusals, mut admins, mut has_warned) = (Newest::default(), Newest::default(), false);
         loop {
-            match self.socket.accept().await {
-                Ok((stream, _)) => return stream,
+            match poll_fn(|cx| self.ports.lock().poll_accept(cx)).await {
+                Ok(Accepted::Done) => {
+                    has_warned = false;
+                    continue;
+                }
+                Ok(Accepted::Refused(stream, problem)) => {
+                    refusals.spawn(MAX_REFUSALS, refuse(stream, responses::encoded(&problem)));
+                }
+                Ok(Accepted::Admin(stream)) => {
+                    let ports = self.ports.clone();
+                    let serve = admin::serve(stream, move || ports.lock().circuits(), self.client.clone());
+                    admins.spawn(admin::MAX_CONNECTIONS, serve);
+                }
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
                     if !std::mem::replace(&mut has_warned, true) {
@@ -211,7 +146,30 @@ impl Listener {
                     sleep(ACCEPT_PAUSE).await;
                 }
             }
+            // The answer is written before further ones can displace it.
+            tokio::task::yield_now().await;
         }
+    }
+
+    async fn tidy(&self) -> Infallible {
+        loop {
+            sleep(Duration::from_secs(1)).await;
+            self.ports.lock().tidy();
+        }
+    }
+}
+
+impl fmt::Debug for Proxy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Proxy")
+            .field("addresses", &self.addresses())
+            .finish_non_exhaustive()
+    }
+}
+
+async fn refuse(mut stream: TcpStream, refusal: Vec<u8>) {
+    if let Ok(Ok(())) = timeout(LINGER_PAUSE, stream.write_all(&refusal)).await {
+        linger::close(&mut stream).await;
     }
 }
 

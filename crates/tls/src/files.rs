@@ -29,13 +29,17 @@ pub struct CertificateFiles {
 
 /// A file as it was read.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct PemFile {
+pub struct PemFile {
     pub(crate) path: PathBuf,
     bytes: Vec<u8>,
 }
 
 impl PemFile {
-    pub(crate) fn read(path: &Path) -> Result<Self, TlsError> {
+    /// Reads a file.
+    ///
+    /// # Errors
+    /// [`TlsError::Read`].
+    pub fn read(path: &Path) -> Result<Self, TlsError> {
         match read_pem(path) {
             Ok(text) => Ok(Self {
                 path: path.to_owned(),
@@ -49,7 +53,10 @@ impl PemFile {
     }
 
     /// Reads a certificate and its key.
-    pub(crate) fn read_pair((certificate, key): &(PathBuf, PathBuf)) -> Result<(Self, Self), TlsError> {
+    ///
+    /// # Errors
+    /// [`TlsError::Read`].
+    pub fn read_pair((certificate, key): &(PathBuf, PathBuf)) -> Result<(Self, Self), TlsError> {
         Ok((Self::read(certificate)?, Self::read(key)?))
     }
 
@@ -61,7 +68,10 @@ impl PemFile {
     }
 
     /// All certificates in the file; at least one.
-    pub(crate) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    ///
+    /// # Errors
+    /// The file has none, or a damaged one.
+    pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.bytes).collect();
         let certificates = certificates.map_err(|error| self.unusable(error))?;
         if certificates.is_empty() {
@@ -76,7 +86,10 @@ impl PemFile {
     }
 
     /// The certificates in this file, with the private key of the first one.
-    pub(crate) fn with_key(&self, key: &Self) -> Result<Arc<CertifiedKey>, TlsError> {
+    ///
+    /// # Errors
+    /// A file lacks its part, or the two do not belong together.
+    pub fn with_key(&self, key: &Self) -> Result<Arc<CertifiedKey>, TlsError> {
         match CertifiedKey::from_der(self.certificates()?, key.key()?, &provider()) {
             Ok(certified) => Ok(certified.into()),
             Err(rustls::Error::InconsistentKeys(_)) => {
@@ -88,7 +101,10 @@ impl PemFile {
     }
 
     /// The CAs in the file.
-    pub(crate) fn roots(&self) -> Result<Arc<RootCertStore>, TlsError> {
+    ///
+    /// # Errors
+    /// The file has no certificate, or a damaged one.
+    pub fn roots(&self) -> Result<Arc<RootCertStore>, TlsError> {
         let mut roots = RootCertStore::empty();
         for certificate in self.certificates()? {
             roots.add(certificate).map_err(|error| self.unusable(error))?;
@@ -123,6 +139,6 @@ pub fn read_pem(path: &Path) -> io::Result<String> {
 
 /// The cryptography of all connections.
 #[expect(deprecated, reason = "the alternative needs CMake on some systems")]
-pub(crate) fn provider() -> Arc<CryptoProvider> {
+pub fn provider() -> Arc<CryptoProvider> {
     ring::default_provider().into()
 }

@@ -14,6 +14,7 @@ mod filter;
 mod journal;
 mod policy_file;
 mod proxy;
+mod proxy_framing;
 mod records;
 mod snapshot;
 mod wire;
@@ -32,7 +33,7 @@ pub struct Target {
 }
 
 /// All targets.
-pub static TARGETS: [Target; 10] = [
+pub static TARGETS: [Target; 11] = [
     wire::TARGET,
     commands::TARGET,
     records::TARGET,
@@ -43,6 +44,7 @@ pub static TARGETS: [Target; 10] = [
     configuration::TARGET,
     policy_file::TARGET,
     proxy::TARGET,
+    proxy_framing::TARGET,
 ];
 
 /// The target with this name.

@@ -26,14 +26,15 @@ fn run(bytes: &[u8]) {
 
 fn seeds() -> Vec<Vec<u8>> {
     let requests: [&[u8]; 5] = [
-        b"\x01GET /a?b=\"c\" HTTP/1.1\r\nHost: a\r\nConnection: x, close\r\nX: 1\r\n\r\n\r\nOPTIONS * HTTP/1.0\n\n",
-        b"\x07POST http://a.example/v1 HTTP/1.1\r\nHost: a\r\nContent-Length: 3\r\n\r\nabcGET / HTTP/1.0\r\n\r\n",
-        b"\x03PUT / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n2;x\r\nab\r\n0\r\nA: b\r\n\r\nGET /",
-        b"\x40PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\nTransfer-Encoding: gzip, chunked\r\n\r\n",
-        b"\x02GET / HTTP/1.1\r\nHost: a\r\nUpgrade: h2c, websocket\r\nContent-Type: application/grpc\r\n\r\n",
+        b"\x01GET /a?b=\"c\" HTTP/1.1\r\nHost: a.example\r\nConnection: x, close\r\nX: 1\r\n\r\n\r\nOPTIONS * HTTP/1.0\n\n",
+        b"\x07POST http://a.example/v1 HTTP/1.1\r\nHost: a.example\r\nContent-Length: 3\r\n\r\nabcGET / HTTP/1.0\r\n\r\n",
+        b"\x03PUT / HTTP/1.1\r\nHost: a.example\r\nTransfer-Encoding: chunked\r\n\r\n2;x\r\nab\r\n0\r\nA: b\r\n\r\nGET /",
+        b"\x40PUT / HTTP/1.1\r\nHost: a.example\r\nContent-Length: 1\r\nTransfer-Encoding: gzip, chunked\r\n\r\n",
+        b"\x02GET / HTTP/1.1\r\nHost: a.example\r\nUpgrade: h2c, websocket\r\nContent-Type: application/grpc\r\n\r\n",
     ];
     let targets = [
         ("https://a.example/v1/", "HTTP://A.example:443?b"),
+        ("https://a.example/v1", "//a.example/v1/b"),
         ("http://[::1]:81", "http://[::1]:81//b"),
     ];
     let errors: [&[u8]; 3] = [

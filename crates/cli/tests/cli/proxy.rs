@@ -61,7 +61,7 @@ impl Sidecar {
     fn begin(&self, length: u64) -> (Peer, Peer) {
         let mut caller = peer(TcpStream::connect(&self.address).expect("a connection"));
         let head = format!(
-            "PUT /secret?secret HTTP/1.1\r\nHost: a\r\nKey: secret\r\nContent-Length: {length}\r\n\r\n"
+            "PUT /secret?secret HTTP/1.1\r\nHost: localhost\r\nKey: secret\r\nContent-Length: {length}\r\n\r\n"
         );
         caller.get_mut().write_all(head.as_bytes()).expect("sent");
         let mut upstream = peer(eventually(|| self.upstream.accept().ok()).0);

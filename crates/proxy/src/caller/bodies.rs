@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http::HeaderMap;
@@ -11,11 +12,10 @@ use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 
-use crate::caller::Shared;
 use crate::caller::state::{Phase, State, Uploaded};
 use crate::message::headers;
 use crate::problem::Kind;
-use crate::upstream::connector::Link;
+use crate::upstream::link::Link;
 
 /// What hyper writes at the end of a chunked body without trailers.
 const LAST_CHUNK: &str = "0\r\n\r\n";
@@ -48,9 +48,16 @@ pub(super) enum Source {
 pub(super) struct Relay {
     pub(super) body: Incoming,
     pub(super) link: Link<Upload>,
-    pub(super) shared: Arc<Shared>,
+    /// How long the upstream says that it keeps the connection afterwards.
+    pub(super) keep_alive: Option<Duration>,
     /// Whether the upstream has accepted the request, and so may want the rest of it.
     pub(super) is_success: bool,
+}
+
+impl Relay {
+    pub(super) fn has_length(&self) -> bool {
+        self.body.size_hint().exact().is_some()
+    }
 }
 
 impl Body for Upload {
@@ -91,9 +98,12 @@ impl Download {
             return;
         };
         let mut state = self.state.lock();
-        state.call = None;
+        if let Some(call) = state.call.take() {
+            call.on_end();
+        }
         match state.uploaded {
-            Uploaded::All => relay.shared.pool.give_back(relay.link),
+            Uploaded::All if state.has_login => state.own_link = Some(relay.link),
+            Uploaded::All => state.shared.pool.give_back(relay.link, relay.keep_alive),
             Uploaded::Part if relay.is_success => state.last_upload = Some(relay.link.into_task()),
             Uploaded::Nothing | Uploaded::Part | Uploaded::Broken => {}
         }
@@ -124,7 +134,7 @@ impl Body for Download {
                         Ok(data) => {
                             let is_last = relay.body.is_end_stream();
                             if let Some(call) = &mut this.state.lock().call {
-                                call.on_data(&data);
+                                call.on_data(&data, is_last);
                             }
                             if is_last {
                                 this.finish(Source::Ended);

@@ -26,17 +26,19 @@ use crate::problem::{Kind, Problem};
 ///
 /// hyper moves the future, so the request is boxed before it begins.
 pub(super) fn respond(
-    shared: Arc<Shared>,
     state: Arc<Mutex<State>>,
     request: Request<Incoming>,
 ) -> impl Future<Output = Result<Response<Download>, Infallible>> {
     // hyper reads the rest of a small body with a length, but no further chunks.
     let is_chunked = request.body().size_hint().exact().is_none();
-    let start = begin(&mut state.lock(), &request);
-    let request = Box::new(for_upstream(&shared, &state, request));
+    let (shared, start) = {
+        let mut state = state.lock();
+        (state.shared.clone(), begin(&mut state, &request))
+    };
+    let request = Box::new(for_upstream(&state, request));
     async move {
         let result = {
-            let mut work = pin!(forward(&shared, &state, start, request));
+            let mut work = pin!(forward(&shared, &state, &start, request));
             let expired = || {
                 state
                     .lock()
@@ -50,13 +52,20 @@ pub(super) fn respond(
             })
             .await
         };
-        Ok(for_caller(&shared, state, result, is_chunked))
+        Ok(for_caller(
+            &shared,
+            state,
+            start.as_ref().ok(),
+            result,
+            is_chunked,
+        ))
     }
 }
 
 fn for_caller(
     shared: &Shared,
     state: Arc<Mutex<State>>,
+    start: Option<&HeadStart>,
     result: Result<Response<Source>, Problem>,
     is_chunked: bool,
 ) -> Response<Download> {
@@ -66,7 +75,11 @@ fn for_caller(
             problem = broken_upload();
         }
         state.fail(&problem);
-        shared.metrics.count_error(problem.kind);
+        drop(state);
+        match start {
+            Some(start) => shared.route(start).guard.on_problem(&problem),
+            None => shared.metrics.count_error(problem.kind),
+        }
         responses::of_problem(&problem).map(Source::Own)
     });
     let mut locked = state.lock();
@@ -78,8 +91,8 @@ fn for_caller(
         Uploaded::Nothing | Uploaded::Part | Uploaded::Broken => true,
     };
     // For HTTP/1.0, only the end of the connection ends a body without a length.
-    let ends_by_close = locked.is_http_10
-        && matches!(response.body(), Source::Upstream(relay) if relay.body.size_hint().exact().is_none());
+    let ends_by_close =
+        locked.is_http_10 && matches!(response.body(), Source::Upstream(relay) if !relay.has_length());
     if has_rest || ends_by_close || shared.stopping.is_cancelled() {
         if locked.is_http_10 {
             // Otherwise hyper adds `keep-alive`.
@@ -89,7 +102,14 @@ fn for_caller(
             .headers_mut()
             .insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
-    (locked.phase, locked.expired, locked.moved_at) = (Phase::Responding, None, Some(Instant::now()));
+    let now = Instant::now();
+    let took = now - locked.received_at.unwrap_or(now);
+    if let Some(call) = &mut locked.call {
+        let has_length = matches!(response.body(), Source::Upstream(relay) if relay.has_length());
+        call.on_head(response.status(), response.headers(), has_length, took, now);
+    }
+    (locked.phase, locked.moved_at) = (Phase::Responding, now);
+    (locked.expired, locked.sent_to) = (None, None);
     drop(locked);
     response.map(|source| {
         let is_empty = matches!(&source, Source::Upstream(relay) if relay.body.is_end_stream());
@@ -106,22 +126,35 @@ fn broken_upload() -> Problem {
 }
 
 async fn forward(
-    shared: &Arc<Shared>,
+    shared: &Shared,
     state: &Mutex<State>,
-    start: Result<HeadStart, Problem>,
+    start: &Result<HeadStart, Problem>,
     request: Box<Request<Upload>>,
 ) -> Result<Response<Source>, Problem> {
-    let start = start?;
-    let call = match shared.guard.admit().await {
+    let start = start.as_ref().map_err(Problem::clone)?;
+    let guard = &shared.route(start).guard;
+    let call = match guard.admit(shared.begin_call()).await {
         Ok(call) => call,
         Err(rejection) => return Ok(rejection.map(Source::Own)),
     };
-    state.lock().call = Some(call);
-    let (mut response, link) = shared.pool.send(request, &start).await?;
+    let own = {
+        let mut state = state.lock();
+        state.call = Some(call);
+        state.own_link.take()
+    };
+    let on_socket = |output| state.lock().sent_to = Some(output);
+    let (mut response, link) = shared.pool.send(request, start, own, on_socket).await?;
     let status = response.status();
     check_response(status, response.headers_mut())?;
-    if let Some(call) = &mut state.lock().call {
-        call.on_head(status, response.headers());
+    let keep_alive = headers::keep_alive(response.headers());
+    // A caller that names the upstream sends its next request here in any case.
+    if matches!(status.as_u16(), 301..=303 | 307 | 308)
+        && shared.settings.rewrites_redirects
+        && !start.is_absolute
+        && let Some(location) = response.headers_mut().get_mut(header::LOCATION)
+        && let Some(path) = shared.settings.upstream.through_proxy(location.as_bytes())
+    {
+        *location = path;
     }
     headers::remove_private(response.headers_mut());
     *response.version_mut() = Version::HTTP_11;
@@ -129,7 +162,7 @@ async fn forward(
         Source::Upstream(Relay {
             body,
             link,
-            shared: shared.clone(),
+            keep_alive,
             is_success: status.is_success(),
         })
     }))
@@ -148,7 +181,7 @@ fn begin(state: &mut State, request: &Request<Incoming>) -> Result<HeadStart, Pr
 }
 
 /// The request has the target `/`, and only the headers of its connection and its body.
-fn for_upstream(shared: &Shared, state: &Arc<Mutex<State>>, request: Request<Incoming>) -> Request<Upload> {
+fn for_upstream(state: &Arc<Mutex<State>>, request: Request<Incoming>) -> Request<Upload> {
     let (mut head, body) = request.into_parts();
     let is_http_11 = std::mem::replace(&mut head.version, Version::HTTP_11) == Version::HTTP_11;
     let all = &mut head.headers;
@@ -159,7 +192,8 @@ fn for_upstream(shared: &Shared, state: &Arc<Mutex<State>>, request: Request<Inc
         body,
         state: state.clone(),
         consent: consent.clone().map(|given| {
-            let patience = CONTINUE_TIMEOUT.min(shared.settings.idle_timeout / 2);
+            let state = state.lock();
+            let patience = CONTINUE_TIMEOUT.min(state.shared.settings.idle_timeout.min(state.timeout) / 2);
             Box::pin(async move { _ = timeout(patience, given.notified()).await }) as _
         }),
     };

@@ -14,22 +14,12 @@ mod exchange;
 pub(crate) mod connection;
 pub(crate) mod linger;
 
-use std::sync::Arc;
-
-use tokio_util::sync::CancellationToken;
+use arc_swap::ArcSwap;
 
 use crate::caller::bodies::Upload;
-use crate::guard::Guard;
-use crate::metrics::Metrics;
-use crate::settings::Settings;
-use crate::upstream::pool::Pool;
+use crate::dependency::Dependency;
 
-/// What the connections of all callers share.
-pub(crate) struct Shared {
-    pub(crate) settings: Settings,
-    pub(crate) guard: Guard,
-    pub(crate) pool: Pool<Upload>,
-    pub(crate) metrics: Arc<Metrics>,
-    /// Cancelled when the proxy begins to stop.
-    pub(crate) stopping: CancellationToken,
-}
+/// What the connections of all callers of a dependency share.
+pub(crate) type Shared = Dependency<Upload>;
+/// A reload replaces it, and each request uses the newest.
+pub(crate) type Current = ArcSwap<Shared>;

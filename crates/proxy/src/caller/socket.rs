@@ -4,9 +4,12 @@
 //! tells them apart, because the first answers it with a reset. So when the input ends before the
 //! response, the socket sends the byte with which every response begins. During a response, the
 //! next piece is that write. If none comes soon, the caller counts as gone.
+//!
+//! A request can go on after its caller has left. hyper then reads nothing, and writes to nobody.
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use parking_lot::Mutex;
@@ -15,18 +18,38 @@ use tokio::net::TcpStream;
 use tokio::net::tcp::ReadHalf;
 use tokio::time::Instant;
 
+use crate::caller::Current;
 use crate::caller::state::{Phase, State};
-use crate::limits::{MAX_HEAD_BYTES, UNSURE_END};
-use crate::message::origin::Origin;
+use crate::limits::MAX_HEAD_BYTES;
+use crate::message::division::HeadStart;
+use crate::message::pages::Door;
+use crate::problem::Problem;
 
 pub(super) struct Socket<'a> {
     pub(super) reader: ReadHalf<'a>,
     pub(super) stream: &'a TcpStream,
     pub(super) state: &'a Mutex<State>,
-    pub(super) origin: &'a Origin,
+    pub(super) current: &'a Current,
 }
 
 impl Socket<'_> {
+    /// Lets the screen judge the next head by the newest settings.
+    fn next_request(&self, state: &mut State) -> Option<Result<HeadStart, Problem>> {
+        if state.screen.waiting() == 0 {
+            return None;
+        }
+        let newest = self.current.load();
+        if !Arc::ptr_eq(&newest, &state.shared) {
+            (state.shared, state.own_link) = (newest.clone(), None);
+        }
+        let settings = &newest.settings;
+        state.screen.next_request(Door {
+            origin: &settings.upstream,
+            aliases: (!settings.allows_remote).then_some(&settings.allowed_hosts),
+            allows_pages: settings.allows_web_pages,
+        })
+    }
+
     /// Gives hyper the next bytes of the current request.
     fn poll_request(
         &mut self,
@@ -52,8 +75,8 @@ impl Socket<'_> {
         if taken == 0 {
             return Poll::Ready(Err(io::ErrorKind::InvalidData.into()));
         }
-        let now = Some(Instant::now());
-        (state.moved_at, state.received_at) = (now, now.filter(|_| !state.screen.is_in_request()));
+        let now = Instant::now();
+        (state.moved_at, state.received_at) = (now, (!state.screen.is_in_request()).then_some(now));
         Poll::Ready(Ok(()))
     }
 
@@ -81,9 +104,12 @@ impl AsyncRead for Socket<'_> {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         let state = &mut *this.state.lock();
+        if state.is_reset || state.left_at.is_some() {
+            return Poll::Pending;
+        }
         while !state.screen.is_in_request() {
             if state.is_between_requests() {
-                if let Some(verdict) = state.screen.next_request(this.origin) {
+                if let Some(verdict) = this.next_request(state) {
                     state.begin(verdict, Instant::now());
                     break;
                 }
@@ -101,11 +127,14 @@ impl AsyncRead for Socket<'_> {
             if state.has_input_ended || state.screen.waiting() >= MAX_HEAD_BYTES {
                 return Poll::Pending;
             }
-            ready!(this.poll_ahead(state, cx, buffer))?;
+            if ready!(this.poll_ahead(state, cx, buffer)).is_err() {
+                state.is_reset = true;
+                return Poll::Pending;
+            }
             match state.phase {
                 _ if !state.has_input_ended => {}
                 Phase::Waiting if !state.has_output => state.splice.replace(1, b"H"),
-                Phase::Responding if !state.has_output => state.gone_at = Some(Instant::now() + UNSURE_END),
+                Phase::Responding if !state.has_output => state.closed_at = Some(Instant::now()),
                 _ => {}
             }
         }
@@ -113,7 +142,11 @@ impl AsyncRead for Socket<'_> {
     }
 }
 
-fn write(stream: &TcpStream, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+/// `stream`: `None` once the caller has left.
+fn write(stream: Option<&TcpStream>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    let Some(stream) = stream else {
+        return Poll::Ready(Ok(bytes.len()));
+    };
     loop {
         ready!(stream.poll_write_ready(cx))?;
         match stream.try_write(bytes) {
@@ -126,20 +159,18 @@ fn write(stream: &TcpStream, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Res
 impl AsyncWrite for Socket<'_> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let state = &mut *self.state.lock();
-        (state.has_output, state.gone_at) = (true, None);
-        let written = ready!(
-            state
-                .splice
-                .poll_write(bytes, |bytes| write(self.stream, cx, bytes))
-        );
-        state.moved_at = Some(Instant::now());
+        (state.has_output, state.closed_at) = (true, None);
+        let stream = state.left_at.is_none().then_some(self.stream);
+        let written = ready!(state.splice.poll_write(bytes, |bytes| write(stream, cx, bytes)));
+        state.moved_at = Instant::now();
         Poll::Ready(written)
     }
 
     /// hyper calls this whenever its buffer is empty.
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let state = &mut *self.state.lock();
-        ready!(state.splice.poll_drain(|bytes| write(self.stream, cx, bytes)))?;
+        let stream = state.left_at.is_none().then_some(self.stream);
+        ready!(state.splice.poll_drain(|bytes| write(stream, cx, bytes)))?;
         state.has_output = false;
         let can_read = state.phase == Phase::Idle && std::mem::take(&mut state.has_deferred_input);
         if std::mem::take(&mut state.awaits_flush) || can_read {

@@ -1,22 +1,27 @@
 //! How far the current request of a connection is, and what follows from a pause or an end.
 
+use std::sync::Arc;
 use std::task::Waker;
+use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
+use crate::caller::Shared;
+use crate::caller::bodies::Upload;
 use crate::guard::Call;
-use crate::limits::{DRAIN_IDLE, EARLY_LEAVE, HEAD_TIMEOUT};
+use crate::limits::{DRAIN_IDLE, EARLY_LEAVE, HEAD_TIMEOUT, UNSURE_END};
 use crate::message::division::HeadStart;
 use crate::message::screen::Screen;
 use crate::message::splice::Splice;
 use crate::problem::{Kind, Problem};
-use crate::settings::Settings;
+use crate::upstream::link::Link;
+use crate::upstream::socket::Output;
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// No request has a complete head. hyper can still have the end of the last response.
-    #[default]
     Idle,
     /// A request waits for the head of its response.
     Waiting,
@@ -25,11 +30,10 @@ pub(super) enum Phase {
 }
 
 /// How much of the request's body has gone to the upstream.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Uploaded {
     Nothing,
     Part,
-    #[default]
     All,
     /// The caller has not sent a valid body to its end.
     Broken,
@@ -37,8 +41,11 @@ pub(super) enum Uploaded {
 
 /// The state of a connection. Only the body of a request and interim responses change it from the
 /// task of the upstream's connection.
-#[derive(Default)]
 pub(super) struct State {
+    /// The settings of the current or the last request. A reload changes only later requests.
+    pub(super) shared: Arc<Shared>,
+    /// The timeout of the current request's route.
+    pub(super) timeout: Duration,
     pub(super) phase: Phase,
     pub(super) screen: Screen,
     pub(super) splice: Splice,
@@ -46,18 +53,26 @@ pub(super) struct State {
     pub(super) verdict: Option<Result<HeadStart, Problem>>,
     pub(super) call: Option<Call>,
     pub(super) uploaded: Uploaded,
+    /// The socket to the upstream that has got the current request.
+    pub(super) sent_to: Option<Arc<Mutex<Output>>>,
     /// An upload that goes on after its response has ended.
     pub(super) last_upload: Option<AbortOnDropHandle<()>>,
+    /// Whether the caller has logged a connection in. No other caller may get its connections.
+    pub(super) has_login: bool,
+    /// The unused connection to the upstream of such a caller.
+    pub(super) own_link: Option<Link<Upload>>,
     pub(super) is_http_10: bool,
 
-    /// When a byte of a body or of a response last moved.
-    pub(super) moved_at: Option<Instant>,
+    /// When a byte of a body or of a response last moved, or else the connection was accepted.
+    pub(super) moved_at: Instant,
     /// When the first byte of an incomplete head arrived.
     pub(super) head_began: Option<Instant>,
     /// When the request was complete.
     pub(super) received_at: Option<Instant>,
-    /// When the caller counts as gone, unless a write shows before whether it is.
-    pub(super) gone_at: Option<Instant>,
+    /// When the caller has closed its direction during the response, if nothing was written since.
+    pub(super) closed_at: Option<Instant>,
+    /// When the connection has lost its caller, or has ended. A response goes nowhere from then on.
+    pub(super) left_at: Option<Instant>,
     /// Why the request gets no response of the upstream any more.
     pub(super) expired: Option<Problem>,
 
@@ -67,6 +82,8 @@ pub(super) struct State {
     pub(super) has_output: bool,
     /// Whether the caller has closed its direction.
     pub(super) has_input_ended: bool,
+    /// Whether a read has failed after the end of the request.
+    pub(super) is_reset: bool,
     /// Whether the response has no proper end.
     pub(super) is_cut: bool,
     /// Whether the response's body waits until hyper's buffer is empty.
@@ -78,11 +95,47 @@ pub(super) struct State {
 }
 
 impl State {
+    pub(super) fn new(shared: Arc<Shared>, now: Instant) -> Self {
+        Self {
+            timeout: shared.settings.timeout,
+            shared,
+            phase: Phase::Idle,
+            screen: Screen::default(),
+            splice: Splice::default(),
+            verdict: None,
+            call: None,
+            uploaded: Uploaded::All,
+            sent_to: None,
+            last_upload: None,
+            has_login: false,
+            own_link: None,
+            is_http_10: false,
+            moved_at: now,
+            head_began: None,
+            received_at: None,
+            closed_at: None,
+            left_at: None,
+            expired: None,
+            awaits_caller: false,
+            has_output: false,
+            has_input_ended: false,
+            is_reset: false,
+            is_cut: false,
+            awaits_flush: false,
+            has_deferred_input: false,
+            waker: None,
+        }
+    }
+
     /// A request begins, which hyper reads next.
     pub(super) fn begin(&mut self, verdict: Result<HeadStart, Problem>, now: Instant) {
+        if let Ok(start) = &verdict {
+            self.timeout = self.shared.route(start).timeout;
+            self.has_login |= start.has_login;
+        }
         (self.phase, self.verdict, self.uploaded) = (Phase::Waiting, Some(verdict), Uploaded::All);
-        (self.moved_at, self.head_began, self.received_at) = (Some(now), None, None);
-        self.gone_at = None;
+        (self.moved_at, self.head_began, self.received_at) = (now, None, None);
+        self.closed_at = None;
     }
 
     /// Whether all responses are written.
@@ -90,27 +143,40 @@ impl State {
         self.phase == Phase::Idle && !self.has_output
     }
 
-    /// When to call [`State::on_deadline`]. `opened_at`: when the connection was accepted.
-    pub(super) fn deadline(&self, settings: &Settings, is_stopping: bool, opened_at: Instant) -> Instant {
-        let moved_at = self.moved_at.unwrap_or(opened_at);
-        let idle_at = moved_at + settings.idle_timeout;
+    /// Since when the connection has nothing to do. `None`: closing it would lose something.
+    pub(super) fn idle_since(&self) -> Option<Instant> {
+        let is_busy = self.screen.leaves_input() || self.last_upload.is_some() || self.left_at.is_some();
+        (self.is_between_requests() && !is_busy).then_some(self.moved_at)
+    }
+
+    /// When to call [`State::on_deadline`].
+    pub(super) fn deadline(&self, is_stopping: bool) -> Instant {
+        let idle = self.shared.settings.idle_timeout;
+        let idle_at = self.moved_at + idle;
         match (self.phase, self.head_began) {
-            (Phase::Idle, Some(began)) => began + HEAD_TIMEOUT.min(settings.idle_timeout),
+            (Phase::Idle, Some(began)) => began + HEAD_TIMEOUT.min(idle),
             (Phase::Idle, None) if is_stopping && !self.has_output && !self.screen.is_in_request() => {
-                moved_at + DRAIN_IDLE
+                self.moved_at + DRAIN_IDLE
             }
             (Phase::Idle, None) => idle_at,
-            (Phase::Waiting, _) => self.received_at.map_or(idle_at, |at| at + settings.timeout),
-            (Phase::Responding, _) => [self.outcome_due_at(), self.gone_at]
-                .into_iter()
-                .flatten()
-                .fold(idle_at, Instant::min),
+            (Phase::Waiting, _) => self.waits_since().map_or(idle_at, |since| since + self.timeout),
+            (Phase::Responding, _) => {
+                let scout_ends_at = self.left_at.map(|at| at + idle);
+                let others = [
+                    self.outcome_due_at(),
+                    self.pause_at(),
+                    self.gone_at(),
+                    scout_ends_at,
+                ];
+                others.into_iter().flatten().fold(idle_at, Instant::min)
+            }
         }
     }
 
     /// Returns whether the connection goes on.
-    pub(super) fn on_deadline(&mut self, settings: &Settings, now: Instant) -> bool {
-        let (timeout, idle) = (settings.timeout, settings.idle_timeout);
+    pub(super) fn on_deadline(&mut self, now: Instant) -> bool {
+        let (timeout, idle) = (self.timeout, self.shared.settings.idle_timeout);
+        let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
         match self.phase {
             Phase::Idle if self.head_began.is_some() => {
                 let sentence = format!(
@@ -123,24 +189,33 @@ impl State {
             }
             Phase::Idle => false,
             Phase::Waiting => {
-                let problem =
-                    match (self.received_at, self.awaits_caller) {
-                        (Some(_), _) => Kind::UpstreamTimeout
-                            .because(format!("the upstream has not responded within {timeout:?}")),
-                        (None, true) => Kind::RequestTimeout
-                            .because(format!("the request's body has paused for {idle:?}")),
-                        (None, false) => Kind::UpstreamTimeout
-                            .because(format!("the upstream has read nothing for {idle:?}")),
-                    };
+                let problem = match (self.received_at, self.awaits_caller) {
+                    (Some(_), _) => Kind::UpstreamTimeout
+                        .because(format!("the upstream has not responded within {timeout:?}")),
+                    (None, true) => {
+                        Kind::RequestTimeout.because(format!("the request's body has paused for {idle:?}"))
+                    }
+                    (None, false) => Kind::UpstreamTimeout
+                        .because(format!("the upstream has read nothing for {timeout:?}")),
+                };
                 // If the last one is still here, hyper cannot write a response.
                 self.expired.replace(problem).is_none()
             }
-            Phase::Responding if self.outcome_due_at().is_some_and(|at| at <= now) => {
-                self.call = None;
+            Phase::Responding if is_due(self.gone_at()) => self.on_caller_gone(now),
+            Phase::Responding if is_due(self.outcome_due_at()) => {
+                self.call.iter_mut().for_each(Call::report);
+                true
+            }
+            Phase::Responding if is_due(self.pause_at()) => {
+                // The close of a caller waits behind an upload that nobody reads.
+                let is_unattended = self.left_at.is_some() || self.screen.is_in_request();
+                if let Some((since, call)) = self.silent_since().zip(self.call.as_mut()) {
+                    call.on_pause(since, is_unattended, now);
+                }
                 true
             }
             Phase::Responding => {
-                if !self.has_output && !self.awaits_caller && self.gone_at.is_none() {
+                if self.silent_since().is_some() && self.closed_at.is_none() {
                     self.fail(
                         &Kind::UpstreamTimeout
                             .because(format!("the upstream's response has paused for {idle:?}")),
@@ -151,12 +226,37 @@ impl State {
         }
     }
 
-    /// The caller has left. If it has waited for the upstream, its own timeout has probably passed.
-    pub(super) fn on_caller_gone(&mut self, now: Instant) {
-        let waits_since = self.received_at.or(self.moved_at.filter(|_| !self.awaits_caller));
-        if self.phase == Phase::Waiting && waits_since.is_some_and(|since| now >= since + EARLY_LEAVE) {
-            self.fail(&Kind::UpstreamTimeout.because("the caller has stopped waiting for the upstream"));
+    /// The caller has left. Returns whether the request goes on without it.
+    pub(super) fn on_caller_gone(&mut self, now: Instant) -> bool {
+        let left_at = self.closed_at.take().unwrap_or(now);
+        if self.left_at.replace(left_at).is_some() || self.uploaded == Uploaded::Broken {
+            return false;
         }
+        match (self.phase, self.waits_since(), self.silent_since()) {
+            // A caller that does not wait expects its request to arrive, as it would without us.
+            (Phase::Waiting, Some(since), _) if now < since + EARLY_LEAVE => {
+                self.received_at.is_some() && !self.is_sent()
+            }
+            (Phase::Waiting, Some(since), _) => {
+                if let Some(call) = &mut self.call {
+                    call.on_leave_before_head(now - since, now);
+                }
+                false
+            }
+            (Phase::Responding, _, Some(since)) if left_at >= since + self.timeout => {
+                self.call.as_mut().is_some_and(|call| {
+                    call.on_leave_in_pause(since, left_at);
+                    call.is_scout
+                })
+            }
+            _ => false,
+        }
+    }
+
+    /// Whether a request that has gone on without its caller has served its purpose.
+    pub(super) fn is_abandoned(&self, is_stopping: bool) -> bool {
+        let is_wanted = |call: &Call| call.needs_more() && !is_stopping;
+        self.left_at.is_some() && self.phase != Phase::Waiting && !self.call.as_ref().is_some_and(is_wanted)
     }
 
     /// Ends the call. After a broken upload, the upstream is not to blame.
@@ -170,6 +270,47 @@ impl State {
         if let Some(waker) = &self.waker {
             waker.wake_by_ref();
         }
+    }
+
+    /// Whether the kernel has the whole request for the upstream.
+    fn is_sent(&self) -> bool {
+        let is_written = |output: &Arc<Mutex<Output>>| output.lock().is_written();
+        self.uploaded == Uploaded::All && self.sent_to.as_ref().is_some_and(is_written)
+    }
+
+    /// Since when the request waits for the upstream. `None`: it waits for its caller.
+    fn waits_since(&self) -> Option<Instant> {
+        self.received_at
+            .or((!self.awaits_caller).then_some(self.moved_at))
+    }
+
+    /// Since when the response's body waits for the upstream. A head alone ends no silence.
+    fn silent_since(&self) -> Option<Instant> {
+        let since = match self.call.as_ref()?.has_data {
+            true => self.moved_at,
+            false => self.received_at.unwrap_or(self.moved_at),
+        };
+        (!self.has_output && !self.awaits_caller).then_some(since)
+    }
+
+    /// When the current silence of the response's body has lasted for the timeout.
+    fn pause_at(&self) -> Option<Instant> {
+        let is_noted = self.call.as_ref()?.paused_since.is_some();
+        Some(self.silent_since().filter(|_| !is_noted)? + self.timeout)
+    }
+
+    /// When the caller counts as gone, unless a write shows before whether it is. Nobody closes
+    /// only their own direction after a long wait.
+    fn gone_at(&self) -> Option<Instant> {
+        let closed_at = self.closed_at?;
+        let has_waited = self
+            .silent_since()
+            .is_some_and(|since| closed_at >= since + self.timeout);
+        Some(if has_waited {
+            closed_at
+        } else {
+            closed_at + UNSURE_END
+        })
     }
 
     fn outcome_due_at(&self) -> Option<Instant> {

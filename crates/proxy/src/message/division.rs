@@ -6,14 +6,28 @@
 use httparse::Header;
 
 use crate::message::chunks::Body;
-use crate::message::head::Head;
+use crate::message::head::{Head, starts_with};
 use crate::message::headers::{is_private, items};
 use crate::message::origin::Origin;
 use crate::problem::Problem;
 
 /// The start of the head for the upstream: the first line, and most headers. hyper adds the rest.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct HeadStart(pub(crate) Vec<u8>);
+pub(crate) struct HeadStart {
+    pub(crate) bytes: Vec<u8>,
+    /// Whether the caller has named the upstream in an absolute URL, as for an HTTP proxy.
+    pub(crate) is_absolute: bool,
+    /// Whether its credentials log the whole connection in, as those of NTLM do.
+    pub(crate) has_login: bool,
+}
+
+impl HeadStart {
+    /// The head from the start of its target on.
+    pub(crate) fn target(&self) -> &[u8] {
+        let method = self.bytes.iter().take_while(|byte| **byte != b' ').count();
+        self.bytes.get(method + 1..).unwrap_or_default()
+    }
+}
 
 /// What follows the method in the first line that hyper reads, and in the one that it writes.
 pub(crate) const PLAIN_LINE: &[u8] = b" / HTTP/1.1\r\n";
@@ -58,10 +72,12 @@ pub(crate) fn divide(
     } else if !head.is_http_11 && is_named("keep-alive") {
         for_hyper.extend(b"Connection: keep-alive\r\n");
     }
-    let mut wants_trailers = false;
+    let (mut wants_trailers, mut has_login) = (false, false);
     for Header { name, value } in head.headers {
         let is = |known: &str| name.eq_ignore_ascii_case(known);
         wants_trailers |= is("te") && items(value).any(|item| item.eq_ignore_ascii_case(b"trailers"));
+        has_login |=
+            is("authorization") && (starts_with(value, b"ntlm ") || starts_with(value, b"negotiate "));
         let to = if is("transfer-encoding") || (is("content-length") && head.body != Body::Ended) {
             &mut *for_hyper
         } else if is("host") || is_private(name) || is_named(name) {
@@ -77,7 +93,11 @@ pub(crate) fn divide(
         start.extend(b"TE: trailers\r\n");
     }
     for_hyper.extend(b"\r\n");
-    Ok(HeadStart(start))
+    Ok(HeadStart {
+        bytes: start,
+        is_absolute: target.host.is_some(),
+        has_login,
+    })
 }
 
 fn append<const N: usize>(to: &mut Vec<u8>, parts: [&[u8]; N]) {

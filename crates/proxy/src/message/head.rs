@@ -115,7 +115,7 @@ fn length(value: &[u8]) -> Option<u64> {
     digits.parse().ok().filter(|length| *length < u64::MAX / 2)
 }
 
-fn starts_with(value: &[u8], start: &[u8]) -> bool {
+pub(crate) fn starts_with(value: &[u8], start: &[u8]) -> bool {
     value
         .get(..start.len())
         .is_some_and(|own| own.eq_ignore_ascii_case(start))

@@ -1,9 +1,13 @@
 //! Removes the headers that concern only one connection, and writes those that hyper cannot.
 
+use std::time::Duration;
+
 use http::header::{self, HeaderMap, HeaderName};
 
 /// Only a rejection has this header.
 pub(crate) const REJECTED: HeaderName = HeaderName::from_static("brama-rejected");
+/// The circuit of a rejection.
+pub(crate) const CIRCUIT: HeaderName = HeaderName::from_static("brama-circuit");
 /// Only the proxy's other errors have this header.
 pub(crate) const ERROR: HeaderName = HeaderName::from_static("brama-error");
 
@@ -19,6 +23,18 @@ pub(crate) fn lists(headers: &HeaderMap, name: HeaderName, item: &str) -> bool {
         .into_iter()
         .flat_map(|value| items(value.as_bytes()));
     all.any(|own| own.eq_ignore_ascii_case(item.as_bytes()))
+}
+
+/// How long a server says that it keeps an unused connection.
+pub(crate) fn keep_alive(headers: &HeaderMap) -> Option<Duration> {
+    const NAME: HeaderName = HeaderName::from_static("keep-alive");
+    items(headers.get(NAME)?.as_bytes()).find_map(|item| {
+        let (name, seconds) = str::from_utf8(item).ok()?.split_once('=')?;
+        let seconds = seconds.trim_matches([' ', '"']).parse().ok()?;
+        name.trim_end()
+            .eq_ignore_ascii_case("timeout")
+            .then(|| Duration::from_secs(seconds))
+    })
 }
 
 /// Removes the hop-by-hop headers, those that `Connection` names, and the proxy's own.
@@ -37,7 +53,7 @@ pub(crate) fn remove_private(headers: &mut HeaderMap) {
 
 /// Whether this header never passes the proxy.
 pub(crate) fn is_private(name: &str) -> bool {
-    const NAMES: [&str; 10] = [
+    const NAMES: [&str; 11] = [
         "connection",
         "keep-alive",
         "proxy-authenticate",
@@ -47,6 +63,7 @@ pub(crate) fn is_private(name: &str) -> bool {
         "transfer-encoding",
         "upgrade",
         "brama-rejected",
+        "brama-circuit",
         "brama-error",
     ];
     NAMES.iter().any(|private| private.eq_ignore_ascii_case(name))

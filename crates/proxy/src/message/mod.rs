@@ -6,6 +6,7 @@ pub(crate) mod error_codes;
 pub(crate) mod head;
 pub(crate) mod headers;
 pub(crate) mod origin;
+pub(crate) mod pages;
 pub(crate) mod responses;
 pub(crate) mod screen;
 pub(crate) mod splice;

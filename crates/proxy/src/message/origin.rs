@@ -92,8 +92,7 @@ impl Origin {
             _ => {
                 let no_target = Kind::BadRequest.because("the request's target is neither a path nor a URL");
                 let (is_tls, rest) = split_scheme(target).ok_or(no_target)?;
-                let end = rest.iter().position(|byte| b"/?#".contains(byte));
-                let (authority, path) = rest.split_at(end.unwrap_or(rest.len()));
+                let (authority, path) = split_authority(rest);
                 let host = self.host_if_own(authority, is_tls).ok_or_else(|| {
                     let name = String::from_utf8_lossy(self.host_header.as_bytes());
                     Kind::WrongHost.because(format!("this proxy sends requests only to {name}"))
@@ -103,6 +102,33 @@ impl Origin {
             }
         };
         Ok(Target { path, host })
+    }
+
+    /// The path at the proxy for the `Location` of a redirect. `None`: it leads elsewhere.
+    pub(crate) fn through_proxy(&self, location: &[u8]) -> Option<HeaderValue> {
+        let of_own_scheme = || Some((self.is_tls, location.strip_prefix(b"//")?));
+        let path = match split_scheme(location).or_else(of_own_scheme) {
+            Some((is_tls, rest)) => {
+                let (authority, path) = split_authority(rest);
+                // With another scheme or port, the same request would be redirected again.
+                self.host_if_own(authority, is_tls)
+                    .filter(|_| is_tls == self.is_tls)?;
+                path
+            }
+            None if location.starts_with(b"/") && !self.base.is_empty() => location,
+            None => return None,
+        };
+        let rest = path.strip_prefix(self.base.as_bytes())?;
+        let mut segments = rest.split(|byte| b"/?#".contains(byte));
+        let leaves_base = !self.base.is_empty() && segments.any(|segment| segment == b"..");
+        match rest {
+            _ if leaves_base => None,
+            // A caller would take these for the name of a host.
+            [b'/', b'/' | b'\\' | b'\t', ..] => None,
+            [b'/', ..] => HeaderValue::from_bytes(rest).ok(),
+            [] | [b'?' | b'#', ..] => HeaderValue::from_bytes(&[b"/", rest].concat()).ok(),
+            _ => None,
+        }
     }
 
     /// A caller says `http://` for an upstream with TLS, because it would otherwise send `CONNECT`.
@@ -129,6 +155,12 @@ fn split_scheme(url: &[u8]) -> Option<(bool, &[u8])> {
         start.eq_ignore_ascii_case(scheme).then_some(rest)
     };
     (after(b"http://").map(|rest| (false, rest))).or_else(|| Some((true, after(b"https://")?)))
+}
+
+/// The host with its port, and the text after it.
+fn split_authority(rest: &[u8]) -> (&[u8], &[u8]) {
+    let end = rest.iter().position(|byte| b"/?#".contains(byte));
+    rest.split_at(end.unwrap_or(rest.len()))
 }
 
 fn default_port(is_tls: bool) -> u16 {
@@ -191,6 +223,35 @@ mod tests {
             assert_eq!(resolved(upstream, target), Err(Kind::WrongHost), "{target}");
         }
         assert_eq!(resolved("http://a", "ftp://a/"), Err(Kind::BadRequest));
+    }
+
+    #[test]
+    fn only_a_location_below_the_upstream_leads_through_the_proxy() {
+        for (upstream, location, expected) in [
+            ("https://a", "https://a/b/?c=/#d", Some("/b/?c=/#d")),
+            ("https://a", "HTTPS://A:443?b", Some("/?b")),
+            ("https://a/v1", "//a/v1/b", Some("/b")),
+            ("https://a/v1", "/v1/v1/b", Some("/v1/b")),
+            ("http://[::1]:81/v1", "http://[::1]:81/v1", Some("/")),
+            ("https://a", "/b", None),
+            ("https://a/v1", "v1/b", None),
+            ("https://a/v1", "/v10/b", None),
+            ("https://a/v1", "https://a/b", None),
+            ("https://a/v1", "/v1/../b", None),
+            ("https://a/v1", "/v1//b.example", None),
+            ("https://a", "https://a/\\b.example", None),
+            ("https://a", "https://a.b/", None),
+            ("https://a", "https://a:81/", None),
+            ("https://a", "https://u@a/", None),
+            ("https://a", "http://a/", None),
+            ("http://a", "https://a/", None),
+        ] {
+            let found = upstream
+                .parse::<Origin>()
+                .unwrap()
+                .through_proxy(location.as_bytes());
+            assert_eq!(found, expected.map(HeaderValue::from_static), "{location}");
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The responses that the proxy makes itself.
 
-use brama_client::{NotMade, RejectionCause};
+use brama_client::CircuitName;
 use bytes::Bytes;
 use http::header::{CONNECTION, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::{Response, StatusCode};
@@ -10,14 +10,27 @@ use crate::problem::Problem;
 
 /// The advice of a circuit that stays open until somebody closes it, as that of `ready_in`.
 const WITHOUT_END_SECS: u64 = 5;
+/// Programs sleep for the advice, and the early end of a long mode could not wake them.
+const MAX_ADVICE_SECS: u64 = 60;
 
 /// Says that nothing was sent. Two of its headers keep the SDKs of OpenAI, Anthropic and Stripe
 /// from sleeping for `Retry-After`.
-pub(crate) fn rejection(cause: RejectionCause, rejected: &NotMade) -> Response<Bytes> {
-    let (code, status) = (cause.name(), StatusCode::SERVICE_UNAVAILABLE);
-    let mut response = json_error(status, "brama_rejected", code, &rejected.to_string());
-    let seconds = rejected.retry_after_secs().unwrap_or(WITHOUT_END_SECS).max(1);
+pub(crate) fn rejection(
+    circuit: &CircuitName,
+    code: &'static str,
+    why: &str,
+    retry_after_secs: Option<u64>,
+) -> Response<Bytes> {
+    // SDKs show only the message, and a response to HEAD has only headers.
+    let message = format!("{circuit}: {why}");
+    let mut response = json_error(StatusCode::SERVICE_UNAVAILABLE, "brama_rejected", code, &message);
+    let seconds = retry_after_secs
+        .unwrap_or(WITHOUT_END_SECS)
+        .clamp(1, MAX_ADVICE_SECS);
     let all = response.headers_mut();
+    if let Ok(name) = circuit.to_string().escape_default().to_string().try_into() {
+        all.insert(headers::CIRCUIT, name);
+    }
     all.insert(RETRY_AFTER, seconds.into());
     all.insert(headers::REJECTED, HeaderValue::from_static(code));
     for name in ["x-should-retry", "stripe-should-retry"] {

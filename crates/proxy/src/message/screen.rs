@@ -11,7 +11,7 @@ use crate::limits::{MAX_HEAD_BYTES, MAX_HEADERS};
 use crate::message::chunks::Body;
 use crate::message::division::{HeadStart, divide};
 use crate::message::head;
-use crate::message::origin::Origin;
+use crate::message::pages::Door;
 use crate::problem::{Kind, Problem};
 
 const STAND_IN: &[u8] = b"GET / HTTP/1.1\r\nconnection: close\r\n\r\n";
@@ -53,11 +53,11 @@ impl Screen {
     }
 
     /// Begins the next request, if its head is complete. The request before must have ended.
-    pub(crate) fn next_request(&mut self, origin: &Origin) -> Option<Result<HeadStart, Problem>> {
+    pub(crate) fn next_request(&mut self, door: Door<'_>) -> Option<Result<HeadStart, Problem>> {
         if self.has_refused {
             return None;
         }
-        let result = self.judge_head(origin).transpose()?;
+        let result = self.judge_head(door).transpose()?;
         if result.is_err() {
             self.refuse();
         }
@@ -94,7 +94,7 @@ impl Screen {
         taken
     }
 
-    fn judge_head(&mut self, origin: &Origin) -> Result<Option<HeadStart>, Problem> {
+    fn judge_head(&mut self, door: Door<'_>) -> Result<Option<HeadStart>, Problem> {
         // Some callers send an empty line after a body.
         let blank = self
             .input
@@ -111,7 +111,8 @@ impl Screen {
         };
         let mut room = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let head = head::judge(&self.input[..length], &mut room)?;
-        let start = divide(&head, length, origin, &mut self.head)?;
+        let start = divide(&head, length, door.origin, &mut self.head)?;
+        door.check(&head, start.is_absolute)?;
         (self.searched, self.body) = (0, head.body);
         self.input.advance(length);
         Ok(Some(start))

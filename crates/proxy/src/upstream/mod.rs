@@ -1,6 +1,10 @@
 //! The connections to the upstream.
 
 pub(crate) mod connector;
+mod dialer;
+pub(crate) mod forward_proxy;
+pub(crate) mod link;
 pub(crate) mod pool;
-mod socket;
-mod tls;
+pub(crate) mod socket;
+pub(crate) mod tls;
+mod verifier;

@@ -4,6 +4,9 @@
 
 use std::collections::VecDeque;
 use std::error::Error;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
 use http::{Request, Response};
 use http_body::Body;
@@ -11,14 +14,16 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::limits::POOL_IDLE;
+use crate::limits::{MAX_POOL_IDLE, POOL_IDLE};
 use crate::message::division::{HeadStart, PLAIN_LINE};
 use crate::problem::{Kind, Problem};
-use crate::upstream::connector::{Connector, Link};
+use crate::upstream::connector::Connector;
+use crate::upstream::link::Link;
+use crate::upstream::socket::Output;
 
 pub(crate) struct Pool<B> {
     connector: Connector,
-    /// The unused connections with the times at which they expire, the newest last.
+    /// The unused connections with the times at which they expire. The last was used last.
     free: Mutex<VecDeque<(Link<B>, Instant)>>,
 }
 
@@ -35,19 +40,24 @@ where
 
     /// Sends a request whose head begins with `start`, and waits for the head of the response. The
     /// caller limits the time. The request takes another connection only if no byte was written.
+    /// `own`: a connection that only this caller uses. `on_socket` gets each socket that is to
+    /// write the request.
     pub(crate) async fn send(
         &self,
         mut request: Box<Request<B>>,
         start: &HeadStart,
+        mut own: Option<Link<B>>,
+        on_socket: impl Fn(Arc<Mutex<Output>>),
     ) -> Result<(Response<Incoming>, Link<B>), Problem> {
         let first_line = request.method().as_str().len() + PLAIN_LINE.len();
         loop {
-            let (mut link, was_free) = match self.take() {
+            let (mut link, was_free) = match own.take().filter(is_free).or_else(|| self.take()) {
                 Some(link) => (link, true),
                 // Boxed, so that the future of each request is small.
                 None => (Box::pin(self.connector.connect()).await?, false),
             };
-            link.output.lock().splice.replace(first_line, &start.0);
+            link.output.lock().expect(first_line, &start.bytes);
+            on_socket(link.output.clone());
             let sent = link.sender.try_send_request(*request);
             let mut failed = match sent.await {
                 Ok(response) => return Ok((response, link)),
@@ -61,8 +71,12 @@ where
     }
 
     /// Keeps a connection whose request and response have ended.
-    pub(crate) fn give_back(&self, link: Link<B>) {
-        self.free.lock().push_back((link, Instant::now() + POOL_IDLE));
+    ///
+    /// A request that meets the upstream's close fails, and cannot be repeated: the upstream may
+    /// have read it. So the connection ends well before the time that the upstream has `announced`.
+    pub(crate) fn give_back(&self, link: Link<B>, announced: Option<Duration>) {
+        let life = announced.map_or(POOL_IDLE, |time| MAX_POOL_IDLE.min(time / 2));
+        self.free.lock().push_back((link, Instant::now() + life));
     }
 
     /// Closes the connections that were unused for too long.
@@ -76,14 +90,23 @@ where
     fn take(&self) -> Option<Link<B>> {
         let (now, mut free) = (Instant::now(), self.free.lock());
         let mut newest_first = std::iter::from_fn(|| free.pop_back());
-        newest_first.find_map(|(link, until)| {
-            let is_free = now < until && link.sender.is_ready() && link.output.lock().is_written();
-            is_free.then_some(link)
-        })
+        newest_first.find_map(|(link, until)| (now < until && is_free(&link)).then_some(link))
     }
 }
 
+fn is_free<B>(link: &Link<B>) -> bool {
+    link.sender.is_ready() && link.output.lock().is_written()
+}
+
 fn no_response(error: &hyper::Error) -> Problem {
+    // With TLS 1.3, the upstream refuses a handshake only after the proxy has finished its part.
+    let causes = std::iter::successors(error.source(), |error| (*error).source());
+    let mut of_tls = causes.filter_map(|cause| cause.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref());
+    if let Some(rustls::Error::AlertReceived(alert)) = of_tls.next() {
+        return Kind::UpstreamUnreachable.because(format!(
+            "the upstream has ended TLS with the alert {alert:?}; it may want a client certificate, or another one"
+        ));
+    }
     Kind::UpstreamFailed.because(if error.is_parse_too_large() {
         "the head of the upstream's response is too large"
     } else if error.is_parse() {

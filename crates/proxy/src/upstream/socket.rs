@@ -10,26 +10,31 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::message::splice::Splice;
 
-pub(super) struct Socket<S> {
-    pub(super) stream: S,
-    pub(super) output: Arc<Mutex<Output>>,
+pub(crate) struct Socket<S> {
+    pub(crate) stream: S,
+    pub(crate) output: Arc<Mutex<Output>>,
 }
 
 /// What the socket has to write.
 #[derive(Default)]
-pub(super) struct Output {
-    pub(super) splice: Splice,
+pub(crate) struct Output {
+    splice: Splice,
     /// Whether hyper has bytes that the socket has not taken.
     is_pending: bool,
     /// Whether hyper runs, and so may have bytes that the socket has not seen.
-    pub(super) is_polled: bool,
+    pub(crate) is_polled: bool,
 }
 
 impl Output {
+    /// A request follows. `start` takes the place of the first `replaced` bytes that hyper writes.
+    pub(crate) fn expect(&mut self, replaced: usize, start: &[u8]) {
+        self.splice.replace(replaced, start);
+    }
+
     /// Whether the next bytes of hyper will be those of a new request. hyper itself takes one while
     /// it still has the end of an upload, if the response has come early.
-    pub(super) fn is_written(&self) -> bool {
-        !self.is_pending && !self.is_polled
+    pub(crate) fn is_written(&self) -> bool {
+        !self.is_pending && !self.is_polled && self.splice.waiting() == 0
     }
 }
 
@@ -49,7 +54,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         Poll::Ready(match ready!(Pin::new(&mut self.stream).poll_read(cx, buffer)) {
-            // Many servers close without TLS's farewell. The framing of HTTP still shows a cut.
+            // Many servers close without TLS's `close_notify`. A length or chunks still show a cut.
+            // A body with neither counts as complete, as it does for curl.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(()),
             result => result,
         })

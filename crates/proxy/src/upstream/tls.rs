@@ -1,53 +1,152 @@
-//! Whom the proxy trusts as its upstream.
+//! Whom the proxy trusts as its upstream, and the certificate that it presents.
 
-use std::error::Error;
-use std::path::Path;
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName};
+use brama_tls::{PemFile, TlsError, provider};
+use parking_lot::Mutex;
+use rustls::pki_types::ServerName;
+use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, RootCertStore};
+use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
 
 use crate::settings::{Settings, StartError};
+use crate::upstream::verifier::Verifier;
 
-/// The connector, and the name that the upstream's certificate must have. It reads the CAs once.
-pub(super) fn connector(settings: &Settings) -> Result<(TlsConnector, ServerName<'static>), StartError> {
-    let roots = match &settings.upstream_ca {
-        Some(path) => roots_in(path).map_err(|source| StartError::CaFile {
-            path: path.clone(),
-            source,
-        })?,
-        None => system_roots().ok_or(StartError::NoSystemCas)?,
-    };
-    let name = ServerName::try_from(settings.upstream.host().to_owned());
-    let name = name.map_err(|error| StartError::Tls(error.into()))?;
-    #[expect(
-        deprecated,
-        reason = "ring has no post-quantum algorithms, but needs only a C compiler"
-    )]
-    let mut config = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| StartError::Tls(error.into()))?
-        .with_root_certificates(roots)
-        .with_no_client_auth();
-    config.alpn_protocols = vec![b"http/1.1".to_vec()];
-    Ok((Arc::new(config).into(), name))
+/// Encrypts the connections to one upstream. Each uses the files as they are then.
+pub(crate) struct Tls {
+    /// What the upstream's certificate must name.
+    name: ServerName<'static>,
+    files: Arc<Files>,
 }
 
-fn roots_in(path: &Path) -> Result<RootCertStore, Box<dyn Error + Send + Sync>> {
-    let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_file_iter(path)? {
-        roots.add(certificate?)?;
+/// The CAs of the system. They are read at their first use, and all dependencies share them.
+#[derive(Default)]
+pub(crate) struct SystemRoots(Option<Arc<RootCertStore>>);
+
+struct Files {
+    ca: Option<PathBuf>,
+    own: Option<(PathBuf, PathBuf)>,
+    /// Empty if there is a file of CAs.
+    system_roots: Arc<RootCertStore>,
+    current: Mutex<Current>,
+}
+
+struct Current {
+    config: Arc<ClientConfig>,
+    /// The files at the last look, whether they could be used or not. `None`: one was unreadable.
+    seen: Option<Contents>,
+}
+
+#[derive(Clone, PartialEq)]
+struct Contents {
+    ca: Option<PemFile>,
+    own: Option<(PemFile, PemFile)>,
+}
+
+impl Tls {
+    /// Reads files, so it blocks. `None`: the upstream has no TLS.
+    pub(crate) fn load(settings: &Settings, system: &mut SystemRoots) -> Result<Option<Self>, StartError> {
+        if !settings.upstream.is_tls {
+            return Ok(None);
+        }
+        let (ca, own) = (settings.upstream_ca.clone(), settings.client_certificate.clone());
+        let contents = Contents::read(ca.as_ref(), own.as_ref())?;
+        let system_roots = match ca {
+            Some(_) => RootCertStore::empty().into(),
+            None => system.get()?,
+        };
+        let current = Mutex::new(Current {
+            config: contents.config(&system_roots)?,
+            seen: Some(contents),
+        });
+        let name = ServerName::try_from(settings.upstream.host().to_owned());
+        Ok(Some(Self {
+            name: name.map_err(|error| StartError::Tls(error.into()))?,
+            files: Arc::new(Files {
+                ca,
+                own,
+                system_roots,
+                current,
+            }),
+        }))
     }
-    match roots.is_empty() {
-        true => Err("the file has no certificate in PEM format".into()),
-        false => Ok(roots),
+
+    pub(super) async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        if self.files.ca.is_some() || self.files.own.is_some() {
+            let files = self.files.clone();
+            tokio::task::spawn_blocking(move || files.refresh()).await?;
+        }
+        let config = self.files.current.lock().config.clone();
+        TlsConnector::from(config)
+            .connect(self.name.clone(), stream)
+            .await
     }
 }
 
-fn system_roots() -> Option<RootCertStore> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    (!roots.is_empty()).then_some(roots)
+impl Files {
+    /// A certificate and its key are not replaced at the same moment. So files that cannot be used
+    /// change nothing.
+    fn refresh(&self) {
+        let read = Contents::read(self.ca.as_ref(), self.own.as_ref());
+        if read.as_ref().ok() == self.current.lock().seen.as_ref() {
+            return;
+        }
+        let seen = read.as_ref().ok().cloned();
+        let config = read
+            .map_err(StartError::from)
+            .and_then(|it| it.config(&self.system_roots));
+        let mut current = self.current.lock();
+        current.seen = seen;
+        match config {
+            Ok(config) => current.config = config,
+            Err(error) => tracing::warn!(%error, "the proxy keeps the certificates that it has read before"),
+        }
+    }
+}
+
+impl Contents {
+    fn read(ca: Option<&PathBuf>, own: Option<&(PathBuf, PathBuf)>) -> Result<Self, TlsError> {
+        Ok(Self {
+            ca: ca.map(|path| PemFile::read(path)).transpose()?,
+            own: own.map(PemFile::read_pair).transpose()?,
+        })
+    }
+
+    fn config(&self, system_roots: &Arc<RootCertStore>) -> Result<Arc<ClientConfig>, StartError> {
+        let verifier = match &self.ca {
+            Some(ca) => Verifier::new(ca.roots()?, ca.certificates()?),
+            None => Verifier::new(system_roots.clone(), Vec::new()),
+        };
+        let verifier = verifier.map_err(|error| StartError::Tls(error.into()))?;
+        let builder = ClientConfig::builder_with_provider(provider())
+            .with_safe_default_protocol_versions()
+            .map_err(|error| StartError::Tls(error.into()))?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier));
+        let mut config = match &self.own {
+            Some((certificate, key)) => builder
+                .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certificate.with_key(key)?))),
+            None => builder.with_no_client_auth(),
+        };
+        config.alpn_protocols = vec![b"http/1.1".to_vec()];
+        Ok(config.into())
+    }
+}
+
+impl SystemRoots {
+    fn get(&mut self) -> Result<Arc<RootCertStore>, StartError> {
+        let roots = self.0.get_or_insert_with(|| {
+            let mut roots = RootCertStore::empty();
+            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+            roots.into()
+        });
+        match roots.is_empty() {
+            true => Err(StartError::NoSystemCas),
+            false => Ok(roots.clone()),
+        }
+    }
 }

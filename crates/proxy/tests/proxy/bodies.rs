@@ -6,13 +6,13 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::{CHUNKED, GET, OK, Test, header, pass};
 
-const EXPECTS: &str = "PUT / HTTP/1.1\nHost: a\nExpect: 100-continue\nContent-Length: 4\n\n";
-const HUGE: &str = "PUT / HTTP/1.1\nHost: a\nContent-Length: 1000000000000\n\n";
+const EXPECTS: &str = "PUT / HTTP/1.1\nHost: localhost\nExpect: 100-continue\nContent-Length: 4\n\n";
+const HUGE: &str = "PUT / HTTP/1.1\nHost: localhost\nContent-Length: 1000000000000\n\n";
 
 #[tokio::test(start_paused = true)]
 async fn each_piece_passes_at_once_in_both_directions() {
     let test = Test::start().await;
-    let request = "GET / HTTP/1.1\nHost: a\nTransfer-Encoding: chunked\nTrailer: Sum\n\n";
+    let request = "GET / HTTP/1.1\nHost: localhost\nTransfer-Encoding: chunked\nTrailer: Sum\n\n";
     let (mut caller, mut upstream) = test.begin(request).await;
     upstream.send(CHUNKED).await;
     caller.head().await;
@@ -46,7 +46,9 @@ async fn trailers_pass_whether_or_not_they_are_announced_or_asked_for() {
         let head = caller.head().await;
         assert!(head.starts_with("HTTP/1.1 200") && head.contains(announced));
         assert_eq!(caller.head().await, format!("{body}0\nsum: 1\nother: 2\n\n"));
-        caller.send("GET / HTTP/1.1\nHost: a\nTE: trailers\n\n").await;
+        caller
+            .send("GET / HTTP/1.1\nHost: localhost\nTE: trailers\n\n")
+            .await;
         upstream.head().await;
     }
 }
@@ -106,7 +108,7 @@ async fn an_early_refusal_reaches_a_caller_that_reads_only_after_its_upload() {
 async fn an_upload_goes_on_after_an_early_success() {
     let test = Test::start().await;
     let (mut caller, mut upstream) = test
-        .begin("PUT / HTTP/1.1\nHost: a\nContent-Length: 4\n\nbo")
+        .begin("PUT / HTTP/1.1\nHost: localhost\nContent-Length: 4\n\nbo")
         .await;
     upstream.until("bo").await;
     upstream.send(OK).await;
@@ -178,7 +180,7 @@ async fn a_broken_upload_is_ignored_and_stays_incomplete() {
     let test = Test::start().await;
     for rest in ["", "zz\n", "1 1\na\n0\n\n"] {
         let (mut caller, mut upstream) = test
-            .begin("PUT / HTTP/1.1\nHost: a\nTransfer-Encoding: chunked\n\n2\nok\n")
+            .begin("PUT / HTTP/1.1\nHost: localhost\nTransfer-Encoding: chunked\n\n2\nok\n")
             .await;
         upstream.until("ok\n").await;
         caller.send(rest).await;

@@ -11,7 +11,7 @@ use brama_harness::{TIMEOUT, within};
 
 use crate::support::{CHUNKED, GET, OK, Test, header, json, pass};
 
-const SECRET_REQUEST: &str = "GET /secret?secret HTTP/1.1\nHost: a\nAuthorization: secret\n\n";
+const SECRET_REQUEST: &str = "GET /secret?secret HTTP/1.1\nHost: localhost\nAuthorization: secret\n\n";
 
 fn client_of(cluster: &Cluster) -> ClientBuilder {
     let client = Client::builder().endpoints([cluster.address(0).to_string()]);
@@ -168,7 +168,7 @@ async fn a_rejection_says_so_and_sends_nothing() {
         .unwrap();
     until(|| !circuit.ready_in().is_zero()).await;
     let mut caller = test
-        .call("PUT / HTTP/1.1\nHost: a\nContent-Length: 2\n\nok")
+        .call("PUT / HTTP/1.1\nHost: localhost\nContent-Length: 2\n\nok")
         .await;
     let response = caller.message().await;
     assert!(response.starts_with("HTTP/1.1 503") && !response.contains("secret"));
@@ -184,21 +184,44 @@ async fn a_rejection_says_so_and_sends_nothing() {
         ["5", "forced", "false", "false", "-"]
     );
     assert_eq!(json(&response)["error"]["type"], "brama_rejected");
+    assert_eq!(header(&response, "brama-circuit"), Some("shop / bank"));
+    assert!(
+        json(&response)["error"]["message"]
+            .as_str()
+            .unwrap()
+            .starts_with("shop / bank: ")
+    );
 
     caller
-        .send("PUT / HTTP/1.1\nHost: a\nContent-Length: 16777216\n\n")
+        .send("PUT / HTTP/1.1\nHost: localhost\nContent-Length: 16777216\n\n")
         .await;
     caller.send_bytes(&vec![0; 16 << 20]).await;
     let response = caller.rest().await;
     assert!(response.starts_with("HTTP/1.1 503") && header(&response, "connection") == Some("close"));
     let mut asking = test
-        .call("PUT / HTTP/1.1\nHost: a\nExpect: 100-continue\nContent-Length: 2\n\n")
+        .call("PUT / HTTP/1.1\nHost: localhost\nExpect: 100-continue\nContent-Length: 2\n\n")
         .await;
     assert!(asking.rest().await.starts_with("HTTP/1.1 503"));
     assert!(!test.has_connection());
     test.await_metric("calls_total", ",outcome=\"rejected\"", 3).await;
     test.await_metric("cluster_connected", "", 1).await;
     assert!(test.admin_page("/healthz").await.starts_with("HTTP/1.0 200"));
+}
+
+#[tokio::test]
+async fn a_long_mode_advises_at_most_a_minute() {
+    let cluster = Cluster::start(Options::default()).await;
+    let test = Test::with(client_of(&cluster), |_| {}).await;
+    let (circuit, hours) = (circuit_of(&test).await, Duration::from_secs(7200));
+    circuit
+        .set_mode(CircuitMode::ForcedOpen, Some(hours), None)
+        .await
+        .unwrap();
+    until(|| !circuit.ready_in().is_zero()).await;
+    assert_eq!(
+        header(&test.call(GET).await.message().await, "retry-after"),
+        Some("60")
+    );
 }
 
 #[tokio::test]
@@ -277,13 +300,14 @@ async fn a_long_stream_is_not_slow_and_does_not_keep_a_circuit_half_open() {
     assert_eq!(header(&rejection, "retry-after"), Some("60"));
     pass(Duration::from_secs(61)).await;
     let (mut probe, mut upstream) = test.begin(GET).await;
-    upstream.send(CHUNKED).await;
-    probe.head().await;
+    upstream.send(&format!("{CHUNKED}1\na\n")).await;
+    probe.until("\na\n").await;
     assert_eq!(
         header(&test.call(GET).await.message().await, "brama-rejected"),
         Some("half_open")
     );
     pass(Duration::from_secs(2)).await;
+    upstream.send("1\nb\n").await;
     test.await_outcomes([1, 1, 0]).await;
     assert_eq!(circuit.known_state(), Some(StateName::Closed));
     let (mut caller, mut upstream) = test.begin(GET).await;

@@ -15,11 +15,38 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::support::{CHUNKED, GET, OK, Peer, Test, header, pass, standalone};
 
+/// A proxy that trusts `ca`, and the acceptor of an upstream with a certificate of `issuer`.
+async fn with_tls(
+    ca: &issue::Issued,
+    issuer: &issue::Issued,
+    name: &str,
+) -> (Test, TlsAcceptor, tempfile::NamedTempFile) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, &ca.certificate).unwrap();
+    let own = issue::certificate(&issuer.key, &Identity::node("a", 1), &[name.to_owned()], 1).unwrap();
+    let chain = vec![CertificateDer::from_pem_slice(own.certificate.as_bytes()).unwrap()];
+    #[expect(deprecated, reason = "the proxy uses ring too")]
+    let config = ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(chain, PrivateKeyDer::from_pem_slice(own.key.as_bytes()).unwrap());
+    let test = Test::with(standalone(), |settings| {
+        let url = settings
+            .upstream
+            .to_string()
+            .replace("http://127.0.0.1", "https://localhost");
+        (settings.upstream, settings.upstream_ca) = (url.parse().unwrap(), Some(file.path().into()));
+    })
+    .await;
+    (test, Arc::new(config.unwrap()).into(), file)
+}
+
 #[tokio::test(start_paused = true)]
 async fn pipelined_requests_are_answered_in_order_also_after_a_half_close() {
     let test = Test::start().await;
-    let requests = "PUT /1 HTTP/1.1\nHost: a\nTransfer-Encoding: chunked\n\n1\na\n0\n\n\
-                    PUT /2 HTTP/1.1\nHost: a\nContent-Length: 1\n\nb\nGET /3 HTTP/1.1\nHost: a\n\nCONNECT a:1 HTTP/1.1\n\n";
+    let requests = "PUT /1 HTTP/1.1\nHost: localhost\nTransfer-Encoding: chunked\n\n1\na\n0\n\n\
+                    PUT /2 HTTP/1.1\nHost: localhost\nContent-Length: 1\n\nb\nGET /3 HTTP/1.1\nHost: localhost\n\nCONNECT a:1 HTTP/1.1\n\n";
     let (mut caller, mut upstream) = (test.call(requests).await, test.accept().await);
     caller.0.shutdown().await.unwrap();
     for (number, end) in [(1, "a\n0\n\n"), (2, "\n\nb"), (3, "\n\n")] {
@@ -103,6 +130,76 @@ async fn a_stale_connection_is_not_used_and_a_written_request_is_not_repeated() 
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_unused_connection_ends_before_the_upstream_would_close_it() {
+    for (announced, ms, is_kept) in [
+        ("", 700, true),
+        ("", 900, false),
+        ("Keep-Alive: timeout=1\n", 600, false),
+        ("Keep-Alive: max=9, Timeout=5\n", 2400, true),
+        ("Keep-Alive: timeout=75\n", 4100, false),
+    ] {
+        let test = Test::start().await;
+        let (mut caller, mut upstream) = test.begin(GET).await;
+        upstream
+            .send(&format!("HTTP/1.1 204 No Content\n{announced}\n"))
+            .await;
+        caller.head().await;
+        pass(Duration::from_millis(ms)).await;
+        caller.send(GET).await;
+        let mut upstream = if is_kept { upstream } else { test.accept().await };
+        assert!(upstream.head().await.starts_with("GET"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_login_of_a_connection_stays_with_its_caller() {
+    let test = Test::start().await;
+    let (mut first, mut own) = test
+        .begin("GET / HTTP/1.1\nHost: localhost\nAuthorization: NTLM a\n\n")
+        .await;
+    own.send(OK).await;
+    first.message().await;
+    let (mut second, mut shared) = test.begin(GET).await;
+    shared.send(OK).await;
+    second.message().await;
+    first.send(GET).await;
+    own.head().await;
+    own.send(OK).await;
+    first.message().await;
+    drop(first);
+    assert_eq!(own.rest().await, "");
+    let _third = test.call(GET).await;
+    shared.head().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_arrives_although_its_caller_closes_without_waiting() {
+    let ca = issue::ca(2).unwrap();
+    let (test, acceptor, _file) = with_tls(&ca, &ca, "localhost").await;
+    drop(
+        test.call("PUT / HTTP/1.1\nHost: localhost\nContent-Length: 2\n\nhi")
+            .await,
+    );
+    let stream = test.accept().await.0.into_inner();
+    // The proxy notices the close while it waits for the handshake.
+    for _ in 0..3 {
+        test.admin_page("/healthz").await;
+    }
+    let mut upstream = Peer(BufReader::new(acceptor.accept(stream).await.unwrap()));
+    assert!(upstream.message().await.ends_with("hi"));
+    upstream.send(OK).await;
+    test.await_outcomes([1, 0, 0]).await;
+    test.await_metric("connections", "", 0).await;
+
+    // A caller that has waited takes its request for failed, so it must not arrive later.
+    pass(Duration::from_secs(5)).await;
+    let (caller, _without_handshake) = (test.call(GET).await, test.accept().await);
+    pass(Duration::from_secs(1)).await;
+    drop(caller);
+    test.await_metric("connections", "", 0).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_upstream_that_is_down_fails_and_the_proxy_itself_is_no_upstream() {
     for (is_own, error, outcomes) in [
         (false, "502 upstream_unreachable", [0, 1, 0]),
@@ -137,33 +234,14 @@ async fn an_upstream_can_have_an_address_of_ipv6() {
 #[tokio::test(start_paused = true)]
 async fn tls_needs_a_certificate_of_the_ca_for_the_upstreams_name() {
     let [ca, other_ca] = [(); 2].map(|()| issue::ca(2).unwrap());
-    let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&file, &ca.certificate).unwrap();
     for (issuer, name, is_trusted) in [
         (&ca, "localhost", true),
         (&ca, "other.example", false),
         (&other_ca, "localhost", false),
     ] {
-        let own = issue::certificate(&issuer.key, &Identity::node("a", 1), &[name.to_owned()], 1).unwrap();
-        let chain = vec![CertificateDer::from_pem_slice(own.certificate.as_bytes()).unwrap()];
-        #[expect(deprecated, reason = "the proxy uses ring too")]
-        let config = ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
-            .with_safe_default_protocol_versions()
-            .unwrap()
-            .with_no_client_auth()
-            .with_single_cert(chain, PrivateKeyDer::from_pem_slice(own.key.as_bytes()).unwrap());
-        let test = Test::with(standalone(), |settings| {
-            let url = settings
-                .upstream
-                .to_string()
-                .replace("http://127.0.0.1", "https://localhost");
-            (settings.upstream, settings.upstream_ca) = (url.parse().unwrap(), Some(file.path().into()));
-        })
-        .await;
+        let (test, acceptor, _file) = with_tls(&ca, issuer, name).await;
         let mut caller = test.call("GET /\"a\"?\"b\" HTTP/1.0\n\n").await;
-        let accepted = TlsAcceptor::from(Arc::new(config.unwrap()))
-            .accept(test.accept().await.0.into_inner())
-            .await;
+        let accepted = acceptor.accept(test.accept().await.0.into_inner()).await;
         assert_eq!(accepted.is_ok(), is_trusted);
         let Ok(stream) = accepted else {
             assert_eq!(caller.error().await, "502 upstream_unreachable");
@@ -231,7 +309,9 @@ async fn a_connection_takes_no_request_while_the_last_upload_is_not_written() {
     // With one of these, only the end of the upload does not fit into the kernel's buffers.
     for length in (96..256).step_by(8).map(|kib| kib * 1024) {
         let (mut caller, mut upstream) = test
-            .begin(&format!("PUT / HTTP/1.1\nHost: a\nContent-Length: {length}\n\n"))
+            .begin(&format!(
+                "PUT / HTTP/1.1\nHost: localhost\nContent-Length: {length}\n\n"
+            ))
             .await;
         caller.send(&"x".repeat(length)).await;
         for _ in 0..5 {

@@ -7,7 +7,7 @@ async fn only_hop_by_hop_headers_are_removed_and_none_is_added() {
     let test = Test::start().await;
     let mut caller = test
         .call(
-            "GET / HTTP/1.1\nHost: proxy\nconnection: X-A, , keep-alive\nConnection: x-b,host\nX-A: 1\nX-B: 2\n\
+            "GET / HTTP/1.1\nHost: localhost\nconnection: X-A, , keep-alive\nConnection: x-b,host\nX-A: 1\nX-B: 2\n\
              Keep-Alive: 5\nProxy-Connection: keep-alive\nProxy-Authorization: p\nUpgrade: h2c\nTe: gzip, trailers\n\
              AUTHorization: secret\nX-Forwarded-For: 10.0.0.1\nx-list: 1\nx-list: 2\nX-Empty:\n\n",
         )
@@ -60,7 +60,7 @@ async fn the_path_and_the_query_pass_byte_for_byte() {
             upstream.send(OK).await;
             assert!(caller.message().await.ends_with("ok"));
             caller
-                .send_bytes(&[b"DELETE ", target, b" HTTP/1.1\r\nHost: other.example\r\n\r\n"].concat())
+                .send_bytes(&[b"DELETE ", target, b" HTTP/1.1\r\nHost: localhost\r\n\r\n"].concat())
                 .await;
             let target: String = target.iter().map(|byte| char::from(*byte)).collect();
             assert_eq!(
@@ -86,13 +86,56 @@ async fn an_absolute_url_of_the_upstream_and_the_asterisk_get_no_base_path() {
         (format!("GET http://{host}"), "GET /"),
         ("OPTIONS *".to_owned(), "OPTIONS *"),
     ] {
-        let _caller = test
-            .call(&format!("{line} HTTP/1.1\nHost: other.example\n\n"))
-            .await;
+        // Only an absolute URL makes `Host` meaningless.
+        let named = if line.contains("://") {
+            "other.example"
+        } else {
+            "localhost"
+        };
+        let _caller = test.call(&format!("{line} HTTP/1.1\nHost: {named}\n\n")).await;
         assert_eq!(
             test.accept().await.head().await,
             format!("{expected} HTTP/1.1\nHost: {host}\n\n")
         );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_redirect_to_the_upstream_leads_through_the_proxy() {
+    for (rewrites, target, status, location, expected) in [
+        (true, "/a", 307, "http://HOST/v1/items/?a", "/items/?a"),
+        (true, "/a", 303, "/v1/items/", "/items/"),
+        (
+            true,
+            "/a",
+            302,
+            "http://other.example/v1/b",
+            "http://other.example/v1/b",
+        ),
+        (
+            true,
+            "/a",
+            201,
+            "http://HOST/v1/items/7",
+            "http://HOST/v1/items/7",
+        ),
+        (true, "http://HOST/v1/a", 303, "/v1/items/", "/v1/items/"),
+        (false, "/a", 307, "http://HOST/v1/b", "http://HOST/v1/b"),
+    ] {
+        let test = Test::with(standalone(), |settings| {
+            settings.upstream = format!("{}v1", settings.upstream).parse().unwrap();
+            settings.rewrites_redirects = rewrites;
+        })
+        .await;
+        let [target, location, expected] =
+            [target, location, expected].map(|text| text.replace("HOST", &test.host()));
+        let (mut caller, mut upstream) = test.begin(&format!("GET {target} HTTP/1.0\n\n")).await;
+        upstream
+            .send(&format!(
+                "HTTP/1.1 {status} See\nLocation: {location}\nContent-Length: 0\n\n"
+            ))
+            .await;
+        assert_eq!(header(&caller.head().await, "location"), Some(&*expected));
     }
 }
 
@@ -110,7 +153,9 @@ async fn responses_without_a_body_leave_both_connections_usable() {
         ("POST", "200 OK\nContent-Length: 0\nContent-Length: 0", Some("0")),
     ] {
         caller
-            .send(&format!("{method} / HTTP/1.1\nHost: a\nContent-Length: 0\n\n"))
+            .send(&format!(
+                "{method} / HTTP/1.1\nHost: localhost\nContent-Length: 0\n\n"
+            ))
             .await;
         assert_eq!(header(&upstream.head().await, "content-length"), Some("0"));
         upstream.send(&format!("HTTP/1.1 {response}\n\n")).await;

@@ -7,7 +7,11 @@
 mod bodies;
 mod circuit;
 mod connections;
+mod file;
 mod forwarding;
+mod network;
 mod refusals;
+mod reload;
+mod silence;
 mod support;
 mod timeouts;

@@ -1,14 +1,14 @@
 //! What the proxy does not forward, in either direction.
 
-use brama_proxy::{Proxy, Settings, StartError};
+use brama_proxy::Settings;
 
-use crate::support::{GET, OK, Test, settings, standalone};
+use crate::support::{GET, OK, Test, header, standalone};
 
 #[tokio::test(start_paused = true)]
 async fn a_refused_request_gets_a_sentence_and_reaches_nobody() {
     let test = Test::start().await;
-    let with = |headers: &str| format!("POST / HTTP/1.1\nHost: a\n{headers}\n\n0\n\n{GET}");
-    let line = |line: &str| format!("{line}\nHost: a\n\n");
+    let with = |headers: &str| format!("POST / HTTP/1.1\nHost: localhost\n{headers}\n\n0\n\n{GET}");
+    let line = |line: &str| format!("{line}\nHost: localhost\n\n");
     let bad_requests = [
         with("Content-Length: 5\nTransfer-Encoding: chunked"),
         with("Transfer-Encoding: chunked\ncontent-length: 5"),
@@ -68,9 +68,72 @@ async fn a_refused_request_gets_a_sentence_and_reaches_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn web_pages_are_refused_unless_a_setting_allows_them() {
+    let default: fn(&mut Settings) = |_| {};
+    let alias: fn(&mut Settings) = |it| it.allowed_hosts = vec!["bank.internal".into()];
+    let remote: fn(&mut Settings) = |it| it.allows_remote = true;
+    let pages: fn(&mut Settings) = |it| it.allows_web_pages = true;
+    let named: fn(&mut Settings) = |it| it.upstream = "http://bank.localhost.test".parse().unwrap();
+    for (change, headers, passes) in [
+        (default, "Host: site.example:8401", false),
+        (default, "Host: 127.0.0.1.site.example", false),
+        (default, "Host: localhost\nSec-Fetch-Site: cross-site", false),
+        (default, "Host: localhost\nOrigin: https://site.example", false),
+        (default, "Host: localhost\nOrigin: null", false),
+        (
+            default,
+            "Host: LOCALHOST:1\nOrigin: http://localhost:1\nSec-Fetch-Site: same-origin",
+            true,
+        ),
+        (default, "Host: 127.0.0.9:1\nSec-Fetch-Site: none", true),
+        (default, "Host: [::1]:1\nSec-Fetch-Mode: cors", true),
+        (default, "Host: bank.localhost", true),
+        (
+            named,
+            "Host: Bank.localhost.test:1\nOrigin: https://bank.localhost.test",
+            true,
+        ),
+        (alias, "Host: Bank.internal:1", true),
+        (alias, "Host: site.example", false),
+        (remote, "Host: site.example", true),
+        (remote, "Host: site.example\nSec-Fetch-Site: cross-site", false),
+        (
+            pages,
+            "Host: a.example\nOrigin: https://b.example\nSec-Fetch-Site: cross-site",
+            true,
+        ),
+    ] {
+        let test = Test::with(standalone(), change).await;
+        // The circuit rejects what passes, so no name is resolved.
+        let circuit = test.client.scoped("shop", "bank");
+        while let Ok(permit) = circuit.try_acquire().await {
+            permit.failure("down");
+        }
+        let response = test
+            .call(&format!("POST / HTTP/1.1\n{headers}\n\n"))
+            .await
+            .message()
+            .await;
+        let expected = if passes {
+            ("503", None)
+        } else {
+            ("403", Some("web_page"))
+        };
+        assert_eq!(
+            (&response[9..12], header(&response, "brama-error")),
+            expected,
+            "{headers}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_head_at_the_limits_passes() {
     let test = Test::start().await;
-    let start = format!("GET / HTTP/1.1\r\nHost: a\r\n{}Y: ", "X: x\r\n".repeat(98));
+    let start = format!(
+        "GET / HTTP/1.1\r\nHost: localhost\r\n{}Y: ",
+        "X: x\r\n".repeat(98)
+    );
     let mut caller = test.call("").await;
     caller
         .send_bytes(format!("{start:y<32764}\r\n\r\n").as_bytes())
@@ -116,31 +179,4 @@ async fn a_connection_over_the_limit_is_refused_until_another_one_ends() {
     let (mut caller, mut upstream) = test.begin(GET).await;
     upstream.send(OK).await;
     assert!(caller.message().await.ends_with("ok"));
-}
-
-#[tokio::test]
-async fn wrong_settings_are_refused_at_the_start() {
-    let start = async |upstream: &str, change: fn(&mut Settings)| {
-        let mut settings = settings(upstream);
-        change(&mut settings);
-        Proxy::start(settings, standalone().connect_lazy().unwrap())
-            .await
-            .unwrap_err()
-    };
-    let remote = start("http://127.0.0.1:1", |it| {
-        it.listen = "0.0.0.0:0".parse().unwrap()
-    })
-    .await;
-    assert!(matches!(remote, StartError::NotLoopback(_)));
-    let at_once = start("http://127.0.0.1:1", |it| it.timeout = Default::default()).await;
-    assert!(matches!(at_once, StartError::Timeout(_)));
-    let no_ca: fn(&mut Settings) = |it| it.upstream_ca = Some("Cargo.toml".into());
-    assert!(matches!(
-        start("http://127.0.0.1:1", no_ca).await,
-        StartError::CaWithoutTls
-    ));
-    assert!(matches!(
-        start("https://127.0.0.1:1", no_ca).await,
-        StartError::CaFile { .. }
-    ));
 }

@@ -1,21 +1,22 @@
 //! A proxy in the test's runtime, and both ends of its connections.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use brama_client::{CircuitName, Client, ClientBuilder, Failure};
 use brama_harness::within;
-use brama_proxy::{Proxy, Settings};
+use brama_proxy::{Config, Environment, Proxy, Reloader, Settings};
 use parking_lot::Mutex;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) const ANY_PORT: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0);
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(100);
 pub(crate) const IDLE: Duration = Duration::from_secs(600);
-pub(crate) const GET: &str = "GET / HTTP/1.1\nHost: proxy\n\n";
+pub(crate) const GET: &str = "GET / HTTP/1.1\nHost: localhost\n\n";
 pub(crate) const OK: &str = "HTTP/1.1 200 OK\nContent-Length: 2\n\nok";
 pub(crate) const CHUNKED: &str = "HTTP/1.1 200 OK\nTransfer-Encoding: chunked\n\n";
 
@@ -29,6 +30,9 @@ pub(crate) struct Test {
     pub(crate) stop: CancellationToken,
     pub(crate) cut: CancellationToken,
     pub(crate) running: JoinHandle<()>,
+    /// Those with which the proxy has started.
+    pub(crate) settings: Settings,
+    pub(crate) reloader: Reloader,
     _clock: mpsc::Sender<()>,
 }
 
@@ -36,17 +40,19 @@ pub(crate) struct Test {
 pub(crate) struct Peer<S = TcpStream>(pub(crate) BufReader<S>);
 
 pub(crate) fn settings(upstream: &str) -> Settings {
-    let any_port = "127.0.0.1:0".parse().unwrap();
+    let circuit = CircuitName::new(Some("shop"), "bank").unwrap();
     Settings {
-        circuit: CircuitName::new(Some("shop"), "bank").unwrap(),
-        listen: any_port,
-        allows_remote: false,
-        admin_listen: Some(any_port),
-        upstream: upstream.parse().unwrap(),
-        upstream_ca: None,
-        timeout: TIMEOUT,
         idle_timeout: IDLE,
         max_connections: 64,
+        ..Settings::new(circuit, ANY_PORT, upstream.parse().unwrap(), TIMEOUT)
+    }
+}
+
+pub(crate) fn config(dependencies: Vec<Settings>) -> Config {
+    Config {
+        dependencies,
+        admin_listen: Some(ANY_PORT),
+        drain_timeout: IDLE,
     }
 }
 
@@ -74,6 +80,15 @@ impl Test {
         client: ClientBuilder,
         change: impl FnOnce(&mut Settings),
     ) -> Self {
+        Self::inside(Environment::default(), upstream, client, change).await
+    }
+
+    pub(crate) async fn inside(
+        environment: Environment,
+        upstream: TcpListener,
+        client: ClientBuilder,
+        change: impl FnOnce(&mut Settings),
+    ) -> Self {
         // A blocking task keeps a paused clock from jumping. If it ends, the test's waits expire.
         let (clock, ended) = mpsc::channel();
         tokio::task::spawn_blocking(move || ended.recv_timeout(2 * brama_harness::TIMEOUT));
@@ -86,10 +101,11 @@ impl Test {
         let client = client.connect_lazy().unwrap();
         let mut settings = settings(&format!("http://{}", upstream.local_addr().unwrap()));
         change(&mut settings);
-        let proxy = Proxy::start(settings, client.clone()).await.unwrap();
+        let started = Proxy::start(config(vec![settings.clone()]), environment, client.clone());
+        let (proxy, reloader) = started.await.unwrap();
         let (stop, cut) = (CancellationToken::new(), CancellationToken::new());
         Self {
-            address: proxy.address(),
+            address: proxy.addresses()[0],
             admin: proxy.admin_address().unwrap(),
             running: tokio::spawn(proxy.run(stop.clone().cancelled_owned(), cut.clone().cancelled_owned())),
             upstream,
@@ -97,6 +113,8 @@ impl Test {
             failures,
             stop,
             cut,
+            settings,
+            reloader,
             _clock: clock,
         }
     }

@@ -5,11 +5,11 @@ use std::time::Duration;
 use crate::support::{CHUNKED, GET, IDLE, OK, TIMEOUT, Test, pass, standalone};
 
 const SECOND: Duration = Duration::from_secs(1);
-const UPLOAD: &str = "PUT / HTTP/1.1\nHost: a\nContent-Length: 3\n\n";
-const HUGE: &str = "PUT / HTTP/1.1\nHost: a\nContent-Length: 1000000000000\n\n";
+const UPLOAD: &str = "PUT / HTTP/1.1\nHost: localhost\nContent-Length: 3\n\n";
+const HUGE: &str = "PUT / HTTP/1.1\nHost: localhost\nContent-Length: 1000000000000\n\n";
 
 /// Moves the clock after the proxy has handled what was sent before.
-async fn wait(test: &Test, time: Duration) {
+pub(crate) async fn wait(test: &Test, time: Duration) {
     test.admin_page("/healthz").await;
     pass(time).await;
 }
@@ -71,7 +71,7 @@ async fn a_caller_that_leaves_is_a_timeout_unless_it_leaves_very_early() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_leaves_during_the_body_changes_no_outcome() {
+async fn a_caller_that_leaves_a_flowing_body_changes_no_outcome() {
     let test = Test::start().await;
     for status in ["200 OK", "500 Oops"] {
         let (mut caller, mut upstream) = test.begin(GET).await;
@@ -97,7 +97,7 @@ async fn a_pause_in_the_upload_is_the_fault_of_the_side_that_stands_still() {
 
     let (mut caller, _upstream) = test.begin(HUGE).await;
     caller.fill().await;
-    wait(&test, IDLE + SECOND).await;
+    wait(&test, TIMEOUT + SECOND).await;
     assert_eq!(caller.error().await, "504 upstream_timeout");
     test.await_outcomes([0, 1, 1]).await;
 }

@@ -5,7 +5,7 @@ import sys
 import time
 from contextlib import ExitStack
 
-from . import aws, deployment, fleet, programs, reference, sdks
+from . import aws, company, deployment, file, fleet, programs, reference, sdks, troubles
 from .stage import Stage
 
 CHECKS = {
@@ -13,6 +13,11 @@ CHECKS = {
     "sdks": sdks.check,
     "aws": aws.check,
     "fleet": fleet.check,
+    "troubles": troubles.check,
+    "file": file.check,
+    "reloads": file.check_reloads,
+    "token": file.check_token,
+    "company": company.check,
     "systemd": deployment.check_unit,
     "kubernetes": deployment.check_manifest,
     "reference": reference.check,

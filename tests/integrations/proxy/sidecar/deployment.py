@@ -1,19 +1,24 @@
-"""The page's unit and manifest. These checks take the place of systemd and of the kubelet."""
+"""The page's units and manifest. These checks take the place of systemd and of the kubelet."""
 
 import json
 import os
 import shutil
 import socket
 import threading
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from http.client import HTTPConnection
 from pathlib import Path
 
 from conformance.expect import PATIENCE, until
 from conformance.ports import HOST
 
+from .file import page_file
+from .load import Load
 from .page import example
 from .programs import bank
-from .proxy import Proxy, send
+from .proxy import FileProxy, Proxy, send
 from .stage import Stage, run
 from .upstream import Request, Response
 
@@ -22,26 +27,65 @@ SERVICE_LINKS = {"BRAMA_PORT": f"tcp://{HOST}:7401", "BRAMA_SERVICE_HOST": HOST,
 
 
 def check_unit(stage: Stage) -> None:
-    unit, folder = example("ini"), stage.folder / "systemd"
+    service, sockets = example("ini", "[Service]"), example("ini", "[Socket]")
+    folder = stage.folder / "systemd"
     folder.mkdir()
-    file = folder / "payments-proxy.service"
-    file.write_text(unit.replace("/usr/bin/brama", os.environ["BRAMA_BIN"]))
+    (folder / "brama-proxy.socket").write_text(sockets)
+    (folder / "brama-proxy.service").write_text(service.replace("/usr/bin/brama", os.environ["BRAMA_BIN"]))
     # Without this flag, an unknown key is only a warning.
-    run("systemd-analyze", "verify", "--recursive-errors=no", str(file))
+    run("systemd-analyze", "verify", "--recursive-errors=no", *map(str, folder.iterdir()))
 
     def values(key: str) -> list[str]:
-        lines = [line.partition("=") for line in unit.replace("%d", str(folder)).splitlines()]
+        units = (service + sockets).replace("/etc/checkout", str(stage.folder))
+        lines = [line.partition("=") for line in units.splitlines()]
         return [word for name, _, value in lines if name == key for word in value.split()]
 
-    for name, path in (credential.split(":") for credential in values("LoadCredential")):
-        shutil.copy(stage.folder / Path(path).name, folder / name)
+    may_end = threading.Event()
+
+    def events() -> Iterator[bytes]:
+        yield b"first"
+        may_end.wait(PATIENCE)
+        yield b"last"
+
+    upstream = stage.upstream(lambda it: Response(200, events()) if it.target == "/events" else bank(it))
+    listeners = {
+        address: stage.owner.enter_context(socket.create_server((address.split(":")[0], 0)))
+        for address in values("ListenStream")
+    }
+    addresses = {address: "{}:{}".format(*it.getsockname()) for address, it in listeners.items()}
+    _, *command, path = values("ExecStart")
+    assert command == ["proxy", "--config"]
+    Path(path).write_text(page_file("systemd", upstream, addresses))
+    port = listeners["127.0.0.1:8401"].getsockname()[1]
+
+    systemd = stage.owner.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM))
+    systemd.bind(str(folder / "notify"))
+    systemd.settimeout(PATIENCE)
     variables = dict(variable.split("=") for variable in values("Environment"))
-    with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
-        systemd.bind(str(folder / "notify"))
-        systemd.settimeout(PATIENCE)
-        variables["NOTIFY_SOCKET"] = systemd.getsockname()
-        check_command(stage, "systemd", values("ExecStart")[1:], variables, [])
+    assert "BRAMA_ENDPOINTS" in variables
+    variables |= {"BRAMA_ENDPOINTS": stage.variables["BRAMA_ENDPOINTS"], **stage.system}
+    variables["NOTIFY_SOCKET"] = systemd.getsockname()
+
+    def start() -> FileProxy:
+        proxy = FileProxy(stage.owner, Path(path), variables, list(listeners.values()))
         assert b"READY=1" in systemd.recv(4096).splitlines()
+        until(proxy.is_connected)
+        return proxy
+
+    old = start()
+    with closing(HTTPConnection(HOST, port, timeout=PATIENCE)) as reader, Load(port, [False] * 2) as load:
+        reader.request("GET", "/events")
+        stream = reader.getresponse()
+        assert stream.read(5) == b"first"
+        old.process.terminate()
+        assert b"STOPPING=1" in systemd.recv(4096).splitlines()
+        load.await_more(20)
+        may_end.set()
+        assert stream.read() == b"last"
+        assert old.process.wait(PATIENCE) == 0
+        start()
+        load.await_more(20)
+    until(lambda: stage.status("payments", "systemd")["circuit"]["totals"]["successes"], load.calls + 1)
 
 
 def check_manifest(stage: Stage) -> None:

@@ -15,8 +15,8 @@ def example(language: str, containing: str = "") -> str:
 
 
 def command_of(circuit: str) -> list[str]:
-    """The arguments with which the page starts the proxy of this circuit."""
-    [line] = re.findall(rf"^brama (proxy {circuit} .*)", TEXT, re.MULTILINE)
+    """The arguments with which the page last starts the proxy of this circuit."""
+    line = re.findall(rf"^brama (proxy {circuit} .*)", TEXT, re.MULTILINE)[-1]
     return list(line.split())
 
 
@@ -24,5 +24,6 @@ def relocate(text: str, addresses: Mapping[str, object]) -> str:
     """Replaces addresses, which must all occur. Fails if a URL of another machine remains."""
     assert all(old in text for old in addresses), (list(addresses), text)
     text = re.sub("|".join(map(re.escape, addresses)), lambda old: str(addresses[old[0]]), text)
-    assert set(re.findall(r"https?://([\w.-]+)", text)) <= {"127.0.0.1", "localhost"}, text
+    hosts = re.findall(r"https?://([\w.-]+)", text)
+    assert all(re.fullmatch(r"127\.0\.0\.\d+|localhost|\w+\.test", host) for host in hosts), text
     return text

@@ -22,28 +22,28 @@ def check(stage: Stage) -> None:
         arguments = [*command_of("payments"), "--scope", scope, *flags]
         proxy = Proxy(stage.owner, arguments, upstream.url, stage.variables)
 
-        head, body = curl(proxy)
+        head, body = curl(proxy.port)
         assert (head[0], json.loads(body)) == ("HTTP/1.1 200 OK", {"id": "ch_1"}), (head, body)
-        assert scripts(proxy) == 2 * ["charged: ch_1\n"]
+        assert scripts(proxy.port) == 2 * ["charged: ch_1\n"]
 
         upstream.api = unavailable
-        assert scripts(proxy) == 2 * ["failed, and perhaps charged: 503\n"]
+        assert scripts(proxy.port) == 2 * ["failed, and perhaps charged: 503\n"]
 
         upstream.api = bank
         stage.open(proxy, "payments", scope)
         sent = len(upstream.requests)
-        check_rejection(*curl(proxy))
-        for output in scripts(proxy):
+        check_rejection(*curl(proxy.port), scope)
+        for output in scripts(proxy.port):
             assert re.fullmatch(r"not sent, try again in [1-9]\d* s\n", output), output
         assert len(upstream.requests) == sent
 
 
-def curl(proxy: Proxy) -> tuple[list[str], str]:
-    return head_and_body(run("sh", "-c", relocate(example("sh", "curl"), {"8401": proxy.port})))
+def curl(port: int) -> tuple[list[str], str]:
+    return head_and_body(run("sh", "-c", relocate(example("sh", "curl"), {"8401": port})))
 
 
-def scripts(proxy: Proxy) -> list[str]:
-    return [run(name, stdin=relocate(example(name), {"8401": proxy.port})) for name in ("php", "ruby")]
+def scripts(port: int) -> list[str]:
+    return [run(name, stdin=relocate(example(name), {"8401": port})) for name in ("php", "ruby")]
 
 
 def head_and_body(response: str) -> tuple[list[str], str]:
@@ -51,8 +51,9 @@ def head_and_body(response: str) -> tuple[list[str], str]:
     return head.splitlines(), body
 
 
-def check_rejection(head: list[str], body: str) -> None:
-    """It must have all that the page shows, except the seconds."""
+def check_rejection(head: list[str], body: str, scope: str) -> None:
+    """It must have all that the page shows, except the seconds and the scope."""
+    head, body = [line.replace(f"{scope} / ", "") for line in head], body.replace(f"{scope} / ", "")
 
     def without_time(lines: list[str]) -> set[str]:
         return {re.sub(r"^(retry-after: )\d+$", r"\1", line.lower()) for line in lines}

@@ -17,6 +17,7 @@ def is_signed(request: Request) -> bool:
     scope, names, signature = parts.groups()
     path, _, query = request.target.partition("?")
     pairs = sorted(pair.partition("=")[::2] for pair in query.split("&") if pair)
+    payload = request.headers.get("X-Amz-Content-SHA256", "")
     canonical = [
         request.method,
         path,
@@ -24,7 +25,7 @@ def is_signed(request: Request) -> bool:
         *(f"{name}:{' '.join(request.headers.get(name, '').split())}" for name in names.split(";")),
         "",
         names,
-        hashlib.sha256(request.body).hexdigest(),
+        payload if payload == "UNSIGNED-PAYLOAD" else hashlib.sha256(request.body).hexdigest(),
     ]
     digest = hashlib.sha256("\n".join(canonical).encode()).hexdigest()
     text = f"AWS4-HMAC-SHA256\n{request.headers['X-Amz-Date']}\n{scope}\n{digest}"

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from conformance.cluster import Cluster, clean_environment
 from conformance.expect import PATIENCE, Json, until
 
-from .proxy import Proxy
+from .proxy import FileProxy, Proxy
 from .upstream import Api, Upstream
 
 
@@ -55,6 +55,14 @@ class Stage:
 
     def proxy(self, arguments: Sequence[str], upstream: Upstream) -> Proxy:
         return Proxy(self.owner, arguments, upstream.url, self.variables | self.system)
+
+    def file_proxy(self, name: str, text: str, variables: dict[str, str] | None = None) -> FileProxy:
+        """Saves the text as a file, and returns when its proxy has joined the cluster."""
+        file = self.folder / f"{name}.toml"
+        file.write_text(text)
+        proxy = FileProxy(self.owner, file, self.variables | self.system | (variables or {}))
+        until(proxy.is_connected)
+        return proxy
 
     def status(self, circuit: str, scope: str = "") -> Json:
         return self.cluster.request("GET", f"/v1/circuits/{circuit}" + (f"?scope={scope}" if scope else ""))

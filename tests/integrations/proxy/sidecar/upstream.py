@@ -84,11 +84,13 @@ class Upstream:
                 for name, value in {**response.headers, "Transfer-Encoding": "chunked"}.items():
                     self.send_header(name, value)
                 self.end_headers()
+                if self.command == "HEAD":
+                    return
                 for piece in response.pieces:
                     self.wfile.write(b"%x\r\n%s\r\n" % (len(piece), piece))
                 self.wfile.write(b"0\r\n\r\n")
 
-            do_POST = do_PUT = do_GET
+            do_HEAD = do_POST = do_PUT = do_GET
 
             def log_message(self, *_: object, **__: object) -> None:
                 pass

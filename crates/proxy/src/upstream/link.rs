@@ -1,0 +1,72 @@
+//! Speaks HTTP on an open connection to the upstream.
+
+use std::error::Error;
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use http_body::Body;
+use hyper::client::conn::http1::{Builder, SendRequest};
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::limits::MAX_HEAD_BYTES;
+use crate::problem::{Kind, Problem};
+use crate::upstream::socket::{Output, Socket};
+
+/// A connection for requests with the body `B`. Dropping it closes the connection.
+pub(crate) struct Link<B> {
+    pub(super) sender: SendRequest<B>,
+    pub(super) output: Arc<Mutex<Output>>,
+    task: AbortOnDropHandle<()>,
+}
+
+impl<B> Link<B> {
+    /// Takes no further request. The task ends when the current one is written.
+    pub(crate) fn into_task(self) -> AbortOnDropHandle<()> {
+        self.task
+    }
+}
+
+pub(super) async fn begin<B>(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+) -> Result<Link<B>, Problem>
+where
+    B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
+{
+    let output = Arc::<Mutex<Output>>::default();
+    let socket = Socket {
+        stream,
+        output: output.clone(),
+    };
+    let (sender, mut connection) = Builder::new()
+        .max_buf_size(MAX_HEAD_BYTES)
+        .max_header_size(MAX_HEAD_BYTES)
+        .preserve_header_case(true)
+        .title_case_headers(true)
+        .allow_obsolete_multiline_headers_in_responses(true)
+        .allow_spaces_after_header_name_in_responses(true)
+        .handshake(TokioIo::new(socket))
+        .await
+        .map_err(|error| no_connection(&error))?;
+    let polled = output.clone();
+    let task = AbortOnDropHandle::new(tokio::spawn(poll_fn(move |cx| {
+        polled.lock().is_polled = true;
+        // The request or its response gets each error of the connection.
+        let result = Pin::new(&mut connection).poll(cx).map(drop);
+        polled.lock().is_polled = false;
+        result
+    })));
+    Ok(Link { sender, output, task })
+}
+
+/// Nothing of a request was used yet, so the error can be shown.
+pub(super) fn no_connection(error: &(dyn Error + 'static)) -> Problem {
+    let cause = std::iter::successors(Some(error), |error| (*error).source()).last();
+    Kind::UpstreamUnreachable.because(format!(
+        "cannot connect to the upstream: {}",
+        cause.unwrap_or(error)
+    ))
+}

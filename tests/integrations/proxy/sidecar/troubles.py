@@ -1,0 +1,52 @@
+"""What the log says about an upstream that is down, and about one with a quota."""
+
+import time
+
+from conformance.expect import until
+from conformance.ports import HOST, reserve
+
+from .file import ADMIN, dependency
+from .proxy import send
+from .stage import Stage
+from .upstream import Request, Response, json_response
+
+# Calls a second.
+QUOTA = 3
+
+
+class Quota:
+    def __init__(self) -> None:
+        self._left, self._at = float(QUOTA), time.monotonic()
+
+    def __call__(self, _: Request) -> Response:
+        before, self._at = self._at, time.monotonic()
+        self._left = min(QUOTA, self._left + (self._at - before) * QUOTA)
+        if self._left < 1:
+            return json_response(429, {})
+        self._left -= 1
+        return json_response(200, {})
+
+
+def check(stage: Stage) -> None:
+    closed, quota = reserve(stage.owner), stage.upstream(Quota(), False)
+    text = ADMIN + dependency("ledger", f"http://{HOST}:{closed}") + dependency("quota", quota.url)
+    proxy = stage.file_proxy("troubles", text)
+
+    assert send(proxy.ports[0], "/secret?secret")[0].status == 502
+    until(lambda: "upstream_unreachable" in proxy.log())
+    [line] = [line for line in proxy.log().splitlines() if "upstream_unreachable" in line]
+    assert all(word in line for word in ("ledger", "502", "refused")), line
+    assert "secret" not in proxy.log()
+
+    # A log names only the first cause. Without failures of its own, a proxy has no other.
+    healthy = stage.upstream(lambda _: json_response(200, {}), False)
+    other = stage.file_proxy("other", ADMIN + dependency("quota", healthy.url))
+
+    def is_limited(port: int) -> bool:
+        """Programs know a limit by this text, also that of a quota."""
+        return any("overloaded" in send(port, "/")[1] for _ in range(2))
+
+    until(lambda: is_limited(proxy.ports[1]))
+    until(lambda: all([is_limited(proxy.ports[1]), is_limited(other.ports[0])]))
+    until(lambda: "quota rejects calls" in other.log())
+    assert "the dependency throttles calls" in other.log(), other.log()
