@@ -5,8 +5,7 @@ import { minuteOfDay } from "./format.js";
 const [MINUTE, HOUR, DAY] = [60_000, 3_600_000, 86_400_000];
 
 /**
- * The ranges in milliseconds, with their names. The first one shows the traffic, which has steps of
- * seconds.
+ * The ranges in milliseconds, with their names. The first one has steps of seconds.
  * @type {[string, string][]}
  */
 export const RANGES = [
@@ -18,6 +17,9 @@ export const RANGES = [
   [String(7 * DAY), "7 days"],
   [String(14 * DAY), "14 days"],
 ];
+
+/** The ranges for incidents and trials. */
+export const PERIODS = RANGES.filter(([ms]) => Number(ms) === HOUR || Number(ms) >= DAY);
 
 /** @type {[string, number][]} */
 const UNITS = [["a second", 1000], ["a minute", MINUTE], ["an hour", HOUR]];

@@ -1,5 +1,6 @@
 // The badge that shows how a circuit is doing.
 
+import { InDoubt, lastKnown } from "./doubt.js";
 import { keyOf } from "./model.js";
 import { CONDITIONS } from "./state.js";
 import { createContext, html, useContext, useEffect } from "./ui.js";
@@ -14,8 +15,15 @@ import { createContext, html, useContext, useEffect } from "./ui.js";
  */
 export const KnownHealth = createContext({});
 
-/** @param {{ condition: Condition }} props */
-export function Badge({ condition }) {
+/**
+ * @param {{ condition: Condition, isIncomplete?: boolean, isBare?: boolean }} props `isIncomplete`:
+ *   the node does not follow the calls. `isBare`: the caller shows the last known condition.
+ */
+export function Badge({ condition, isIncomplete, isBare }) {
+  const doubt = useContext(InDoubt);
+  if (doubt || (isIncomplete && condition === "healthy")) {
+    return html`<span class="badge unknown">Not known</span>${doubt && !isBare && html` <small>${lastKnown(condition, doubt)}</small>`}`;
+  }
   return html`<span class=${`badge ${condition}`}>${CONDITIONS[condition] ?? condition}</span>`;
 }
 

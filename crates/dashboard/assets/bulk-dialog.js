@@ -4,7 +4,7 @@ import { Badge, useHealth } from "./badge.js";
 import { apply, previews } from "./bulk.js";
 import { needsAllRules } from "./class-rules.js";
 import { commandIn, isOverruled } from "./commands.js";
-import { Dialog, Duration, Expiry, Field, Name, Reason, Select, ignoreEnter, why } from "./dialog.js";
+import { Dialog, Duration, Expiry, Field, Name, Reason, Select, ignoreEnter, problemText, why } from "./dialog.js";
 import { counted, number, visible } from "./format.js";
 import { isListed, keyOf } from "./model.js";
 import { INHERIT, valuesOf } from "./policy.js";
@@ -75,7 +75,7 @@ export function Bulk({ query, scopes, close }) {
     setAction(String(form.get("action")));
     setShown((last) => ({ ...last, isComplete: false }));
     setTimeout(() => {
-      if (input.current === own) find(form, own).catch((error) => input.current === own && setShown({ ...NOTHING, problem: error.message }));
+      if (input.current === own) find(form, own).catch((error) => input.current === own && setShown({ ...NOTHING, problem: problemText(error) }));
     }, INPUT_PAUSE_MS);
   };
   const submit = async (/** @type {FormData} */ form, /** @type {AbortSignal} */ closed) => {

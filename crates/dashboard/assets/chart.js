@@ -52,8 +52,10 @@ function callsText(periods) {
  */
 export function Chart({ calls, stretches, suspensions, interventions, at }) {
   const { from, to, step, periods, stalls } = calls;
-  const { bars, marks: stallMarks } = drawing(calls);
+  const drawn = drawing(calls);
   const isShown = (/** @type {{ from: number, to: number }} */ each) => each.to > from && each.from <= to;
+  // The periods begin with a whole minute, which can be before the range.
+  const [bars, stallMarks] = [drawn.bars.filter(isShown), drawn.marks];
   const [shownStretches, suspended] = [stretches.filter(isShown), suspensions.filter(isShown)];
   const x = (/** @type {number} */ time) => (WIDTH * Math.min(Math.max(time - from, 0), to - from)) / (to - from);
   // The last period is not over. If it has just begun, a single report would look like a peak.
@@ -81,16 +83,19 @@ export function Chart({ calls, stretches, suspensions, interventions, at }) {
     const width = Math.max(kind === "suspended" ? MIN_WIDTH : 1, x(each.to) - x(each.from));
     return html`
       <rect class=${kind} x=${Math.min(x(each.from), WIDTH - width)} width=${width} height=${kind === "suspended" ? 0.6 : 1}>
-        <title>${`${title}: ${clock(Math.max(each.from, from))} to ${clock(each.to)}`}</title>
+        <title>${`${title}: ${clock(kind === "suspended" ? each.from : Math.max(each.from, from))} to ${clock(each.to)}`}</title>
       </rect>
     `;
   };
   const replicas = new Set(suspended.map(({ client }) => client.session)).size;
-  const text = `${callsText(periods)}, ${interventions}${replicas > 0 ? `, ${counted(replicas, "replica")} suspended` : ""}`;
+  const unknownMs = stalledMs(shownStretches.filter(({ state }) => state === "gap"), from, to);
+  const known = `${callsText(periods)}, ${interventions}${replicas > 0 ? `, ${counted(replicas, "replica")} suspended` : ""}`;
+  const partly = unknownMs > 0 ? `${known}. Not known for ${roughly(Math.min(unknownMs, to - from))}` : known;
+  const text = periods.length === 0 && unknownMs >= to - from ? "The calls of this time are not known" : partly;
   const outcomes = OUTCOMES.toReversed().filter((outcome) => !["slow", "ignored"].includes(outcome) || periods.some((period) => period[outcome] > 0));
   const states = [...new Set(shownStretches.map(({ state }) => state))];
   return html`
-    <figure class="chart">
+    <figure class="chart" data-from=${from} data-to=${to}>
       <p class="unit">Calls and rejections ${unit}</p>
       <div class="scale" aria-hidden="true">${[top, top / 2, 0].map((value) => html`<span>${rate(value)}</span>`)}</div>
       <svg class="plot" viewBox=${`0 0 ${WIDTH} ${HEIGHT}`} preserveAspectRatio="none" role="img" aria-label=${stalled ? `${text}, ${stalled}` : text}>
@@ -111,7 +116,7 @@ export function Chart({ calls, stretches, suspensions, interventions, at }) {
         <span class="legend">${outcomes.map((outcome) => html`<span class=${`key ${outcome}`}>${outcome}</span>`)}</span>
         <span class="legend">${states.map((state) => html`<span class=${`key line ${state}`}>${stateText(state).toLowerCase()}</span>`)}${replicas > 0 && html`<span class="key line suspended">replica suspended</span>`}</span>
         ${stalled && html`<span class="key stall">${unbroken(stalled)}</span>`}
-        <span>${unbroken(text)}</span>
+        <span class="totals">${unbroken(text)}</span>
         <span>Times in ${zone(to)}</span>
       </figcaption>
     </figure>

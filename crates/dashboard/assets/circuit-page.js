@@ -4,6 +4,7 @@ import { circuitPath } from "./api.js";
 import { Badge } from "./badge.js";
 import { NEVER_OPENS } from "./class-rules.js";
 import { Name } from "./dialog.js";
+import { InDoubt, lastKnownTime } from "./doubt.js";
 import { Events } from "./events.js";
 import { FLEET_INTERVAL_MS } from "./fleet.js";
 import { ago, clock, counted, number, parseTime, visible } from "./format.js";
@@ -12,11 +13,11 @@ import { keyOf } from "./model.js";
 import { Past } from "./past.js";
 import { effectiveValues, originText } from "./policy.js";
 import { usePolled } from "./poll.js";
-import { ActionButtons } from "./rights.js";
+import { ActionButtons, maySee, rightsText } from "./rights.js";
 import { STATES, classFigures, failures, meaning, windowFigures } from "./state.js";
 import { TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
 import { Callers, Incidents, Trouble, useStart } from "./trouble.js";
-import { html, unbroken, useEffect, useMemo, useState } from "./ui.js";
+import { html, unbroken, useContext, useEffect, useMemo, useState } from "./ui.js";
 import { ROOT } from "./urls.js";
 
 /** @typedef {import("./types.js").Circuit} Circuit */
@@ -34,26 +35,34 @@ const REPLICAS = 20;
 
 /**
  * @param {{ live: import("./live.js").Live, update: Update | null, now: number, name: CircuitName,
- *   at: string | null, isDev: boolean }} props `now` is cluster time. `at` is the time that the URL
- *   asks for. `isDev`: the cluster is one of `brama dev`.
+ *   at: string | null, identity: import("./sign-in.js").Identity | null, isDev: boolean }} props
+ *   `now` is cluster time. `at` is the time that the URL asks for. `isDev`: the cluster is one of `brama dev`.
  */
-export function CircuitPage({ live, update, now, name, at, isDev }) {
+export function CircuitPage({ live, update, now, name, at, identity, isDev }) {
   const key = keyOf(name);
   useEffect(() => live.show({ kind: "circuit", name }), [key]);
   const shown = update?.circuit?.key === key ? update.circuit : undefined;
   const time = at ? parseTime(at) : undefined;
-  if (shown && time !== undefined) {
-    return html`<${Past} ...${shown} name=${name} at=${time} now=${now} clockOffset=${update?.connection.clockOffset ?? 0} />`;
+  const doubt = useContext(InDoubt);
+  const token = identity?.token;
+  if (token && !shown?.circuit && !maySee(token, name)) {
+    return html`
+      <main>
+        <h1><${Name} name=${name} /></h1>
+        <p class="problem">You have no rights for this circuit. Your token has the role <bdi>${rightsText(token)}</bdi>.</p>
+      </main>
+    `;
   }
+  if (shown && time !== undefined) return html`<${Past} ...${shown} name=${name} at=${time} now=${now} />`;
   const note = at && time === undefined && html`<p class="banner warning">"<bdi>${visible(at)}</bdi>" is not a time such as 2026-12-22T03:12:00Z, so this is the present.</p>`;
   if (shown?.circuit) return html`${note}<${Registered} ...${shown} now=${now} isDev=${isDev} />`;
-  const text = !shown || shown.isLoading ? "Loading..." : "This circuit is not registered.";
+  const missing = !shown || shown.isLoading || !identity ? "Loading..." : "This circuit is not registered.";
   return html`
     ${note}
     <main>
       <h1><${Name} name=${name} /></h1>
-      <p class="note">${text}</p>
-      ${shown && html`<${GoToTime} name=${name} /><${Events} name=${name} events=${shown.events} empty=${noEvents(shown.isLoading)} now=${now} />`}
+      <p class="note">${doubt ? "Nothing is known about this circuit." : missing}</p>
+      ${shown && !doubt && html`<${GoToTime} name=${name} /><${Events} name=${name} events=${shown.events} empty=${noEvents(shown.isLoading)} now=${now} />`}
     </main>
   `;
 }
@@ -73,7 +82,8 @@ function Registered({ circuit, events, isLoading, now, isDev }) {
   const { data: callers, problem } = usePolled(() => circuitPath(name, "callers", { limit: REPLICAS }), FLEET_INTERVAL_MS);
   const incidents = useEndedIncidents(name, events);
   const isFailing = condition === "failing";
-  const start = useStart(circuit, isFailing ? traffic : undefined);
+  const start = useStart(circuit);
+  const doubt = useContext(InDoubt);
   /** @type {["open" | "close" | "reset" | "reset-underneath" | "force" | "release" | "policy" | "remove", string][]} */
   const actions = [
     ["open", circuit.state === "open" && !circuit.mode ? "Keep calls stopped..." : "Stop all calls..."],
@@ -87,21 +97,30 @@ function Registered({ circuit, events, isLoading, now, isDev }) {
   if (circuit.mode) actions.unshift(["release", "End the mode..."]);
   return html`
     <main>
-      <div class="title"><h1><${Name} name=${name} /></h1><${Badge} condition=${condition} /></div>
-      <p class="meaning">${unbroken(meaning(circuit, now))}</p>
+      <div class="title"><h1><${Name} name=${name} /></h1><${Badge} condition=${condition} isIncomplete=${circuit.condition_incomplete} isBare /></div>
+      <p class="meaning">${unbroken(doubt ? unknownMeaning(circuit, doubt) : meaning(circuit, now))}</p>
       <${Trouble} circuit=${circuit} traffic=${traffic} answer=${answer} isFailing=${isFailing} start=${start} callers=${callers} now=${now} />
-      <${History} circuit=${circuit} recent=${traffic?.recent} events=${events} clients=${callers?.failing} fitMs=${now - (start?.time ?? chartStart(circuit, incidents[0], now))} />
+      <${History} circuit=${circuit} events=${events} clients=${callers?.failing} fitMs=${now - (start?.time ?? chartStart(circuit, incidents[0], now))} />
       <${ActionButtons} buttons=${actions.map(([kind, label]) => [{ kind, circuit }, label])} />
       ${isDev && html`<${Report} circuit=${circuit} />`}
       <${Callers} circuit=${circuit} start=${start} callers=${callers} problem=${problem} />
       <${Incidents} name=${name} incidents=${incidents} />
       <div class="columns">
-        <${Figures} circuit=${circuit} successMs=${traffic?.success_ms} now=${now} />
+        <${Figures} circuit=${circuit} traffic=${traffic} now=${now} />
         <${Policy} circuit=${circuit} />
       </div>
       <${Events} name=${name} events=${events} empty=${noEvents(isLoading)} clients=${callers?.failing} now=${now} />
     </main>
   `;
+}
+
+/**
+ * @param {Circuit} circuit
+ * @param {import("./doubt.js").Doubt} doubt
+ */
+function unknownMeaning({ condition }, doubt) {
+  const time = lastKnownTime(doubt);
+  return `Its condition is not known.${time ? ` It was ${condition} at ${time}, and the figures below are of that time.` : ""}`;
 }
 
 /**
@@ -129,8 +148,9 @@ function chartStart({ mode, registered_at: registeredAt }, last, now) {
   return Math.max(now - HOUR_MS / 2, registeredAt ? Date.parse(registeredAt) : now);
 }
 
-/** @param {{ circuit: Circuit, successMs?: number, now: number }} props */
-function Figures({ circuit, successMs, now }) {
+/** @param {{ circuit: Circuit, traffic?: import("./traffic.js").Traffic, now: number }} props */
+function Figures({ circuit, traffic, now }) {
+  const { success_ms: successMs, last_cause: cause } = traffic ?? {};
   const { totals, metadata, mode } = circuit;
   const time = (/** @type {string | undefined} */ at) =>
     at && html`<time datetime=${at} title=${at}>${clock(at)}</time> <span class="figure">(${ago(now - Date.parse(at))})</span>`;
@@ -143,7 +163,7 @@ function Figures({ circuit, successMs, now }) {
     ["Calls in the window", windowFigures(circuit)],
     ["Last error classes", classFigures(circuit.last_classes) || undefined],
     ["Last error code", circuit.last_code && `${circuit.last_code} (${circuit.last_meaning?.replace("_", " ")})`],
-    ["Last reason", circuit.last_reason && html`<bdi>${circuit.last_reason}</bdi>`],
+    ["Last cause", cause && html`<bdi>${cause}</bdi>`],
     [circuit.state === "closed" ? "Closed since" : "Last change of state", time(circuit.changed_at)],
     ["Openings in a row", circuit.openings_in_a_row || undefined],
     ["Last failure", time(circuit.last_failure_at)],

@@ -2,15 +2,16 @@
 
 import { circuitPage } from "./api.js";
 import { Badge } from "./badge.js";
-import { Name } from "./dialog.js";
+import { ShortenedName, nameText } from "./dialog.js";
+import { InDoubt, lastKnown } from "./doubt.js";
 import { Share } from "./fleet.js";
 import { ago, clock, counted, percent, rate, roughly } from "./format.js";
 import { ActionButton } from "./rights.js";
 import { Sparkline } from "./sparkline.js";
 import { detail, failures, incidentCause, recentIncident, unrecovered } from "./state.js";
 import { shownFigures, shownRates } from "./traffic.js";
-import { useStart } from "./trouble.js";
-import { html, useMemo } from "./ui.js";
+import { causeOf, useStart } from "./trouble.js";
+import { html, useContext, useMemo } from "./ui.js";
 
 /** @typedef {import("./traffic.js").Figures} Figures */
 /** @typedef {import("./traffic.js").Traffic} Traffic */
@@ -37,8 +38,10 @@ export function Row({ circuit, traffic, isKnown, hasStall, index, now }) {
   const { name, condition } = circuit;
   const [kind, label] = actionFor(circuit) ?? [];
   const failing = condition === "failing";
-  const figures = shownFigures(circuit, traffic, now);
-  const { start, reason, hasEnded } = trouble(circuit, failing, useStart(circuit, failing ? traffic : undefined), now);
+  const doubt = useContext(InDoubt);
+  const figures = doubt ? undefined : shownFigures(circuit, traffic, now);
+  const { start, reason, hasEnded } = trouble(circuit, causeOf(circuit, traffic), useStart(circuit), now);
+  const state = detail(circuit, now) || (failing && note(circuit, figures, traffic)) || (hasEnded && "incident ended");
   const { made, rejected } = shownRates(traffic, figures);
   const lacksRate = traffic ? traffic.lacksRates : hasStall;
   const recent = traffic?.recent;
@@ -46,15 +49,15 @@ export function Row({ circuit, traffic, isKnown, hasStall, index, now }) {
   return html`
     <div role="row" aria-rowindex=${index + 2} class="row" style=${{ top: `calc(var(--row) * ${index})` }}>
       <span role="cell" class="state">
-        <${Badge} condition=${condition} /> <small>${detail(circuit, now) || (failing && note(circuit, figures, traffic)) || (hasEnded && "incident ended")}</small>
+        <${Badge} condition=${condition} isIncomplete=${circuit.condition_incomplete} isBare /> <small>${doubt ? lastKnown(condition, doubt) : state}</small>
       </span>
-      <span role="cell" class="name"><a href=${circuitPage(name)}><${Name} name=${name} /></a></span>
+      <span role="cell" class="name"><a href=${circuitPage(name)} title=${nameText(name)} aria-label=${nameText(name)}><${ShortenedName} name=${name} /></a></span>
       <span role="cell" class="reason" title=${reason}><bdi>${reason}</bdi></span>
       <span role="cell" class="since">
         ${start && html`${start.isEarlier && "> "}${ago(now - start.time)} ${!start.isEarlier && html`<small>${clock(start.time)}</small>`}`}
       </span>
       <span role="cell" class="calls">
-        ${isKnown && (lacksRate ? html`<small>not known: stall</small>` : html`<span>${rate(made)}</span> <small>${rejected > 0 && `${rate(rejected)} rejected`}</small>`)}
+        ${doubt ? html`<small>not known</small>` : isKnown && (lacksRate ? html`<small>not known: stall</small>` : html`<span>${rate(made)}</span> <small>${rejected > 0 && `${rate(rejected)} rejected`}</small>`)}
       </span>
       <span role="cell" class="share">
         ${figures && html`<${Share} share=${figures.unsuccessful} /> <small>${figures.slow > 0 && `${percent(figures.slow)} slow`}</small>`}
@@ -78,19 +81,19 @@ function focusName({ target }) {
 /**
  * Since when something is wrong and why, or else when the last incident ended. Most circuits have neither.
  * @param {Circuit} circuit
- * @param {boolean} failing
- * @param {import("./traffic.js").Start | undefined} start Of the incident or of the failures.
+ * @param {string | undefined} cause
+ * @param {import("./trouble.js").Start | undefined} start Of the incident or of the failures.
  * @param {number} now
- * @returns {{ start?: import("./traffic.js").Start, reason?: string, hasEnded?: boolean }}
+ * @returns {{ start?: import("./trouble.js").Start, reason?: string, hasEnded?: boolean }}
  */
-function trouble(circuit, failing, start, now) {
+function trouble(circuit, cause, start, now) {
   const { state, mode, incident, last_reason: lastReason, changed_at: changedAt } = circuit;
   const at = (/** @type {string | undefined} */ time) => (time ? { time: Date.parse(time), isEarlier: false } : undefined);
-  if (incident) return { start, reason: mode?.reason ?? incident.reason ?? lastReason };
+  if (incident) return { start, reason: mode?.reason ?? cause };
   if (mode) return { start: at(mode.set_at), reason: mode.reason };
   // Below feature level 7, the cluster has no incidents.
   if (state !== "closed") return { start: at(changedAt), reason: lastReason };
-  if (failing) return { start, reason: lastReason };
+  if (circuit.condition === "failing") return { start, reason: cause };
   const ended = recentIncident(circuit, now);
   if (!ended) return {};
   const reason = `Incident of ${[roughly(ended.lastedMs), unrecovered(ended.incident)].filter(Boolean).join(", ")}: ${ended.incident.reason ?? incidentCause(ended.incident)}`;

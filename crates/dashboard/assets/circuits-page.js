@@ -5,13 +5,15 @@
 
 import { circuitPath, request } from "./api.js";
 import { COLUMNS, Row } from "./circuit-row.js";
+import { InDoubt } from "./doubt.js";
 import { number, visible } from "./format.js";
 import { LINKED_STATES, keyOf } from "./model.js";
+import { replaceUrl, useSearch } from "./parameters.js";
 import { Paused } from "./poll.js";
 import { ActionButton, Obstacles } from "./rights.js";
 import { CONDITIONS, WORST_FIRST } from "./state.js";
 import { TRAFFIC_INTERVAL_MS, trafficIn } from "./traffic.js";
-import { html, useContext, useEffect, useLayoutEffect, useRef, useState } from "./ui.js";
+import { html, useContext, useEffect, useLayoutEffect, useMemo, useRef, useState } from "./ui.js";
 import { ROOT } from "./urls.js";
 
 /** @typedef {import("./types.js").Condition} Condition */
@@ -30,7 +32,9 @@ const RESERVE = 80;
  *   `now` is cluster time.
  */
 export function CircuitsPage({ live, update, now }) {
-  const [query, setQuery] = useState(queryInUrl);
+  const search = useSearch();
+  const query = useMemo(() => queryIn(search), [search]);
+  const doubt = useContext(InDoubt);
   const rows = useRef(/** @type {HTMLElement | null} */ (null));
   const list = update?.list;
   const view = useVisibleRows(rows, list?.total ?? 0);
@@ -51,13 +55,11 @@ export function CircuitsPage({ live, update, now }) {
   }
 
   const change = (/** @type {Partial<Query>} */ changes) => {
-    const changed = { ...query, ...changes };
-    setQuery(changed);
-    history.replaceState(null, "", urlOf(changed));
+    replaceUrl(urlOf({ ...query, ...changes }));
     if (rows.current && rows.current.getBoundingClientRect().top < 0) scrollTo(0, 0);
   };
-  const isKnown = list && (list.registered > 0 || update.connection.status === "live");
-  if (!isKnown) return html`<main><h1>Circuits</h1><p class="note">Loading...</p></main>`;
+  const isKnown = list && (list.registered > 0 || (update.connection.status === "live" && !doubt));
+  if (!isKnown) return html`<main><h1>Circuits</h1><p class="note">${doubt ? "The circuits are not known." : "Loading..."}</p></main>`;
   if (list.registered === 0) return html`<${Welcome} />`;
   /** @type {[import("./dialogs.js").Action, string][]} */
   const buttons = [[{ kind: "bulk", query, scopes: list.scopes }, "Change several..."], [{ kind: "register" }, "Register a circuit"]];
@@ -72,7 +74,7 @@ export function CircuitsPage({ live, update, now }) {
       ${query.states.length > 0 && html`
         <p class="note">This link selects circuits that are ${query.states.join(" or ").replace("_", "-")}. <button class="link" onClick=${() => change({ states: [] })}>Remove this filter</button></p>
       `}
-      ${list.total === 0 && html`<p class="note">No circuit matches. <button class="link" onClick=${() => change(ALL)}>Show all</button></p>`}
+      ${list.total === 0 && html`<p class="note">${doubt ? "No circuit matched, as last known." : "No circuit matches."} <button class="link" onClick=${() => change(ALL)}>Show all</button></p>`}
       <p class="note narrow">Rates and shares of the last 30 s</p>
       <div role="table" aria-label="Circuits" aria-rowcount=${list.total + 1} class="circuits">
         <div role="rowgroup" class="head">
@@ -93,9 +95,12 @@ export function CircuitsPage({ live, update, now }) {
 /** @type {Query} */
 const ALL = { search: "", scope: null, conditions: [], states: [] };
 
-/** @returns {Query} */
-function queryInUrl() {
-  const url = new URLSearchParams(location.search);
+/**
+ * @param {string} search The query of a URL.
+ * @returns {Query}
+ */
+function queryIn(search) {
+  const url = new URLSearchParams(search);
   const states = url.getAll("state");
   return {
     search: url.get("search") ?? "",
@@ -117,6 +122,9 @@ function urlOf({ search, scope, conditions, states }) {
 /** @param {{ query: Query, list: NonNullable<Update["list"]>, change: (changes: Partial<Query>) => void }} props */
 function Filters({ query, list, change }) {
   const { conditions } = query;
+  const doubt = useContext(InDoubt);
+  // A link can name a scope without circuits.
+  const scopes = query.scope === null || list.scopes.includes(query.scope) ? list.scopes : [...list.scopes, query.scope];
   const toggle = (/** @type {Condition} */ condition) => {
     change({ conditions: conditions.includes(condition) ? conditions.filter((each) => each !== condition) : [...conditions, condition], states: [] });
   };
@@ -134,13 +142,14 @@ function Filters({ query, list, change }) {
       ${(list.scopes.length > 1 || query.scope !== null) && html`
         <select aria-label="Scope" onChange=${onScope}>
           <option value="all" selected=${query.scope === null}>All scopes</option>
-          ${list.scopes.map((scope) => html`<option value=${`=${scope}`} selected=${query.scope === scope}>${scopeName(scope)}</option>`)}
+          ${scopes.map((scope) => html`<option value=${`=${scope}`} selected=${query.scope === scope}>${scopeName(scope)}</option>`)}
         </select>
       `}
+      ${doubt && html`<span class="note last-known">Last known:</span>`}
       <span role="group" aria-label="Condition" class="states">
         ${WORST_FIRST.map((condition) => html`
           <button aria-pressed=${conditions.includes(condition)} onClick=${() => toggle(condition)}>
-            <span class=${`badge ${condition} ${list.counts[condition] > 0 ? "" : "none"}`}>${CONDITIONS[condition]}</span> <span class="count">${number(list.counts[condition])}</span>
+            <span class=${`badge ${condition} ${list.counts[condition] > 0 && !doubt ? "" : "none"}`}>${CONDITIONS[condition]}</span> <span class="count">${number(list.counts[condition])}</span>
           </button>
         `)}
       </span>

@@ -3,12 +3,15 @@
 import { circuitPage } from "./api.js";
 import { Badge, useHealth } from "./badge.js";
 import { Name } from "./dialog.js";
-import { FLEET_INTERVAL_MS, Missing, Period, Services, Share, callColumns, hostName, isComplete, marked, serviceLink, serviceText, worstFirst } from "./fleet.js";
+import { InDoubt } from "./doubt.js";
+import { FLEET_INTERVAL_MS, Missing, Period, Services, Share, callColumns, clientKey, hostName, isComplete, marked, serviceLink, serviceText, worstFirst } from "./fleet.js";
 import { ago, clock, counted, number, visible } from "./format.js";
+import { keyOf } from "./model.js";
+import { useSwitch } from "./parameters.js";
 import { usePolled } from "./poll.js";
 import { WORST_FIRST } from "./state.js";
 import { table } from "./table.js";
-import { html, useEffect, useMemo, useState } from "./ui.js";
+import { html, useContext, useEffect, useMemo } from "./ui.js";
 
 /** @typedef {import("./live.js").Live} Live */
 /** @typedef {import("./types.js").ClientList} ClientList */
@@ -60,11 +63,12 @@ export function ServicePage({ live, service }) {
 
 /** @param {{ service?: string }} filter */
 function useClients(filter) {
-  const [limit, setLimit] = useState(FIRST_CLIENTS);
+  const [showsAll, setShowsAll] = useSwitch("all");
+  const limit = showsAll ? MAX_CLIENTS : FIRST_CLIENTS;
   const path = () => `/v1/clients?${new URLSearchParams({ ...filter, limit: String(limit) })}`;
   /** @type {{ data?: ClientList, problem?: string }} */
-  const { data, problem } = usePolled(path, limit === FIRST_CLIENTS ? FLEET_INTERVAL_MS : SLOW_INTERVAL_MS);
-  return { list: data, problem, showAll: limit === FIRST_CLIENTS ? () => setLimit(MAX_CLIENTS) : undefined };
+  const { data, problem } = usePolled(path, showsAll ? SLOW_INTERVAL_MS : FLEET_INTERVAL_MS);
+  return { list: data, problem, showAll: showsAll ? undefined : () => setShowsAll(true) };
 }
 
 /** @param {{ list: ClientList, showAll?: () => void, withService?: boolean }} props */
@@ -83,7 +87,7 @@ function Replicas({ list, showAll, withService }) {
       ["Last contact", ({ last_contact_at: at }) => ago(Date.parse(header.cluster_time) - Date.parse(at))],
       ["Dropped outcomes", ({ dropped_outcomes: count }) => marked(count)],
     ];
-    return table("Replicas", columns.filter(([name]) => withService || name !== "Service"), worstFirst(clients));
+    return table("Replicas", columns.filter(([name]) => withService || name !== "Service"), worstFirst(clients), clientKey);
   }, [list]);
   if (total === 0) return null;
   return html`
@@ -104,6 +108,7 @@ function Replicas({ list, showAll, withService }) {
 /** @param {import("./types.js").DependencyList} props */
 function Dependencies({ header, dependencies, total }) {
   const healthOf = useHealth(dependencies.map(({ name }) => name));
+  const doubt = useContext(InDoubt);
   const place = (/** @type {import("./types.js").Dependency} */ { name }) => WORST_FIRST.indexOf(healthOf(name)?.condition ?? "healthy");
   return html`
     <section>
@@ -114,12 +119,12 @@ function Dependencies({ header, dependencies, total }) {
         ["Condition", ({ name, state }) => (state === "unspecified" ? "not registered" : healthOf(name)?.condition && html`<${Badge} condition=${healthOf(name)?.condition} />`)],
         ["Unsuccessful now, all services", ({ name }) => {
           const share = healthOf(name)?.unsuccessful;
-          return share === undefined ? null : html`<${Share} share=${share} />`;
+          return share === undefined || doubt ? null : html`<${Share} share=${share} />`;
         }],
         ["Incident since", ({ incident }) => incident && clock(incident.started_at)],
         ["Replicas", ({ replicas }) => number(replicas)],
         ...callColumns(header),
-      ], worstFirst(dependencies).sort((a, b) => place(a) - place(b)))}
+      ], worstFirst(dependencies).sort((a, b) => place(a) - place(b)), ({ name }) => keyOf(name))}
       ${total > dependencies.length && html`<p class="note">These are ${number(dependencies.length)} of ${number(total)}.</p>`}
     </section>
   `;

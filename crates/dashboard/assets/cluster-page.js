@@ -1,12 +1,13 @@
 // The page of the cluster: its nodes, and the policy of all circuits.
 
-import { request } from "./api.js";
 import { Audit } from "./audit.js";
+import { InDoubt, contactText } from "./doubt.js";
 import { bytes, counted, duration, number, visible } from "./format.js";
 import { effectiveValues, originText, setValues, valuesOf } from "./policy.js";
+import { usePolled } from "./poll.js";
 import { problemsOf } from "./problems.js";
 import { ActionButtons } from "./rights.js";
-import { html, unbroken, useEffect, useState } from "./ui.js";
+import { html, unbroken, useContext, useEffect } from "./ui.js";
 
 /** @typedef {import("./types.js").ClusterNode} ClusterNode */
 /** @typedef {import("./types.js").EffectivePolicy} EffectivePolicy */
@@ -24,40 +25,35 @@ const DISKS = { ok: "ok", low: "almost full", slow: "does not respond", full: "f
  * @typedef {{ policy: EffectivePolicy, own?: object, origins?: import("./policy.js").Origin[], limits?: Record<string, number>,
  *   global?: { inactive_threshold_ms?: number, configured_inactive_threshold_ms?: number } }} Config
  *
- * @param {{ live: import("./live.js").Live, isPaused: boolean, version: number }} props
- *   `version` changes when something was changed on this page.
+ * @param {{ live: import("./live.js").Live, version: number }} props `version` changes when
+ *   something was changed on this page.
  */
-export function ClusterPage({ live, isPaused, version }) {
-  const [nodes, setNodes] = useState(/** @type {ClusterNode[] | null} */ (null));
-  const [config, setConfig] = useState(/** @type {Config | null} */ (null));
-  const [profiles, setProfiles] = useState(/** @type {Profile[]} */ ([]));
+export function ClusterPage({ live, version }) {
   useEffect(() => live.show(null), []);
-  useEffect(() => {
-    const read = async () => {
-      if (document.hidden || isPaused) return;
-      const paths = ["/v1/nodes", "/v1/policy?consistency=local", "/v1/profiles?consistency=local"];
-      const [{ nodes }, config, { profiles }] = await Promise.all(paths.map((path) => request("GET", path)));
-      setNodes(nodes);
-      setConfig(config);
-      setProfiles(profiles);
-    };
-    const update = () => void read().catch(() => {});
-    update();
-    const timer = setInterval(update, INTERVAL_MS);
-    return () => clearInterval(timer);
-  }, [isPaused, version]);
-  if (!nodes || !config) return html`<main><h1>Cluster</h1><p class="note">Loading...</p></main>`;
+  // Each is read by itself: a node without a majority can answer only the first.
+  /** @type {{ data?: import("./types.js").NodeList, problem?: string }} */
+  const { data: list, problem } = usePolled(() => "/v1/nodes", INTERVAL_MS);
+  /** @type {{ data?: Config, problem?: string }} */
+  const config = usePolled(() => "/v1/policy?consistency=local", INTERVAL_MS, version);
+  /** @type {{ data?: { profiles: Profile[] } }} */
+  const { data: { profiles } = { profiles: [] } } = usePolled(() => "/v1/profiles?consistency=local", INTERVAL_MS, version);
+  const doubt = useContext(InDoubt);
+  const missing = config.problem ? `Not known. ${config.problem}` : doubt ? "Not known." : "Loading...";
   return html`
     <main>
       <h1>Cluster</h1>
-      <${Summary} nodes=${nodes} />
-      <table class="nodes cards" aria-label="Nodes">
-        <thead>
-          <tr>${["Node", "Role", "Address", "Log", "State", "Disk", "Subscribers", "Version"].map((name) => html`<th scope="col">${name}</th>`)}</tr>
-        </thead>
-        <tbody>${nodes.map((node) => html`<${NodeRow} key=${node.node_id} node=${node} nodes=${nodes} />`)}</tbody>
-      </table>
-      <${Defaults} config=${config} />
+      ${problem && html`<p class="problem">The state of the nodes is not known. ${problem}</p>`}
+      ${!list && !problem && html`<p class="note">Loading...</p>`}
+      ${list && !problem && html`
+        <${Summary} ...${list} />
+        <table class="nodes cards" aria-label="Nodes">
+          <thead>
+            <tr>${["Node", "Role", "Address", "Log", "State", "Disk", "Subscribers", "Version"].map((name) => html`<th scope="col">${name}</th>`)}</tr>
+          </thead>
+          <tbody>${list.nodes.map((node) => html`<${NodeRow} key=${node.node_id} node=${node} nodes=${list.nodes} />`)}</tbody>
+        </table>
+      `}
+      ${config.data ? html`<${Defaults} config=${config.data} />` : html`<section><h2>Policy of all circuits</h2><p class="note">${missing}</p></section>`}
       ${profiles.length > 0 && html`<${Profiles} profiles=${profiles} />`}
       <${Audit} version=${version} />
     </main>
@@ -70,8 +66,8 @@ function leaderOf(nodes) {
   return leaders.find((status) => status.has_quorum || status.problems?.some(({ kind }) => kind === "stalled"));
 }
 
-/** @param {{ nodes: ClusterNode[] }} props */
-function Summary({ nodes }) {
+/** @param {import("./types.js").NodeList} props */
+function Summary({ nodes, contact }) {
   const answering = nodes.flatMap(({ status }) => status ?? []);
   const leader = leaderOf(nodes);
   const [known] = answering;
@@ -79,8 +75,9 @@ function Summary({ nodes }) {
   const canUpgrade = answering.length === nodes.length && Math.min(...levels) > (known?.feature_level ?? 0);
   const text = leader
     ? `Node ${leader.header.node_id} is the leader. ${counted(leader.circuits, "circuit")}, feature level ${leader.feature_level}.`
-    : "There is no leader: circuits cannot change until a majority of the nodes is in contact.";
+    : "No leader is known. Circuits cannot change until a majority of the nodes is in contact.";
   return html`
+    ${contact !== "current" && html`<p class="problem">${contactText(contact)} ${number(answering.length)} of ${counted(nodes.length, "node")} ${answering.length === 1 ? "answers" : "answer"}.</p>`}
     <p class=${leader ? "" : "problem"}>${text}</p>
     ${problemsOf(nodes).map(({ summary, message }) => message && html`<p class="banner warning"><strong><bdi>${summary}</bdi></strong><br /><bdi>${message}</bdi></p>`)}
     ${answering.flatMap(({ header, warnings }) => warnings.map((text) => html`<p class="problem">Node ${header.node_id}: ${text}.</p>`))}
@@ -101,10 +98,10 @@ function NodeRow({ node, nodes }) {
   return html`
     <tr>
       <th scope="row" data-label="Node">${id}</th>
-      <td>${status.role}</td>
+      <td>${status.role}${!status.has_quorum && html`<span class="problem">, no quorum</span>`}</td>
       <td>${link}</td>
-      <td data-label="Log">${lag > NORMAL_LAG ? `${number(lag)} entries behind` : leader ? "up to date" : "not known"}</td>
-      <td data-label="State" class=${differs ? "problem" : ""}>${differs ? "differs from another node" : "equal"}</td>
+      <td data-label="Log">${lag > NORMAL_LAG ? `${number(lag)} entries behind` : leader && status.has_quorum ? "up to date" : "not known"}</td>
+      <td data-label="State" class=${differs ? "problem" : ""}>${differs ? "differs from another node" : status.has_quorum ? "equal" : "not known"}</td>
       <td data-label="Disk" class=${status.disk === "ok" ? "" : "problem"}>
         ${DISKS[status.disk] ?? status.disk}${status.disk_free_bytes !== undefined && unbroken(`, ${bytes(status.disk_free_bytes)} free`)}
       </td>

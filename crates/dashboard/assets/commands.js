@@ -15,7 +15,7 @@ import { EXPIRY, changesIn } from "./policy.js";
 export function expiryIn(form) {
   const text = String(form.get("expiry") ?? "").trim();
   const value = /** @type {Expiry | undefined} */ (text === "" ? undefined : EXPIRY.parse(text));
-  if (text !== "" && !value) throw new Error(`"${text}" is not ${EXPIRY.example}.`);
+  if (text !== "" && !value) throw new Error(`Half-open after: "${text}" is not ${EXPIRY.example}.`);
   return value;
 }
 
@@ -26,7 +26,7 @@ export function expiryIn(form) {
 export function durationIn(form) {
   const text = String(form.get("duration") ?? "").trim();
   const ms = parseDuration(text);
-  if (text !== "" && ms === undefined) throw new Error(`"${text}" is not a time such as 30m or 1h 30m.`);
+  if (text !== "" && ms === undefined) throw new Error(`End after: "${text}" is not a time such as 30m or 1h 30m.`);
   return ms;
 }
 

@@ -1,6 +1,7 @@
 // The parts of dialogs: a form that says what will happen, and who does it and why.
 
 import { visible } from "./format.js";
+import { reworded } from "./refusals.js";
 import { createContext, html, useContext, useEffect, useLayoutEffect, useRef, useState } from "./ui.js";
 
 /** @typedef {import("./types.js").CircuitName} CircuitName */
@@ -12,6 +13,10 @@ import { createContext, html, useContext, useEffect, useLayoutEffect, useRef, us
  * @property {"pending" | "warning"} [kind] The answer is still to come, or is not what was intended.
  */
 
+/** A name of this length fits on a phone. */
+const SHORT_NAME = 16;
+const GRAPHEMES = new Intl.Segmenter();
+
 /** Why the open dialog cannot send its form, if the cluster is out of reach. */
 export const OutOfReach = createContext(/** @type {string | undefined} */ (undefined));
 
@@ -22,6 +27,24 @@ export const OutOfReach = createContext(/** @type {string | undefined} */ (undef
 export function Name({ name }) {
   const scope = name.scope !== undefined && html`<span class="scope"><bdi>${visible(name.scope)}</bdi> / </span>`;
   return html`<span class="circuit-name">${scope}<bdi>${visible(name.identifier)}</bdi></span>`;
+}
+
+/**
+ * The name of a circuit for a single line. If it does not fit, it loses its middle: the names of
+ * similar circuits often differ only at their end.
+ * @param {{ name: CircuitName }} props
+ */
+export function ShortenedName({ name }) {
+  const text = nameText(name);
+  // The halves of a text that is read from the right would change places.
+  if (text.length <= SHORT_NAME || /[\p{sc=Arabic}\p{sc=Hebrew}]/u.test(text)) return html`<${Name} name=${name} />`;
+  const middle = GRAPHEMES.segment(text).containing(text.length >> 1)?.index ?? 0;
+  const scopeEnd = text.length - visible(name.identifier).length;
+  const part = (/** @type {number} */ from, /** @type {number} */ to) => {
+    const border = Math.min(Math.max(scopeEnd, from), to);
+    return html`<span><bdi dir="ltr"><span class="scope">${text.slice(from, border)}</span>${text.slice(border, to)}</bdi></span>`;
+  };
+  return html`<span class="circuit-name halves">${part(0, middle)}${part(middle, text.length)}</span>`;
 }
 
 /** @param {CircuitName} name */
@@ -115,6 +138,29 @@ export function ignoreEnter(event) {
   if (event.key === "Enter" && event.target instanceof Element && event.target.matches("input, select")) event.preventDefault();
 }
 
+/** The labels of the open dialog. */
+const labels = () => [.../** @type {NodeListOf<HTMLLabelElement>} */ (document.querySelectorAll("dialog label[for]"))];
+
+/**
+ * An error in the words of the open dialog.
+ * @param {unknown} error
+ */
+export function problemText(error) {
+  const message = error instanceof Error ? error.message : String(error);
+  return reworded(message, (name) => labels().find(({ htmlFor }) => htmlFor === `field-${name}`)?.textContent ?? undefined);
+}
+
+/**
+ * Goes to the field that a problem begins with. It can be folded away, or far up in a long form.
+ * @param {string} problem
+ */
+function showField(problem) {
+  const field = labels().find(({ textContent }) => problem.startsWith(`${textContent}: `))?.control;
+  field?.closest("details")?.setAttribute("open", "");
+  field?.focus();
+  field?.scrollIntoView({ block: "center" });
+}
+
 /**
  * A dialog with a form. It stays open if the change fails, and says why.
  * @param {object} props
@@ -143,12 +189,10 @@ export function Dialog({ title, button, submit, close, change, isReady = true, o
   };
   useLayoutEffect(() => () => closed.abort(), []);
   useEffect(() => {
-    const opener = document.activeElement;
     element.current?.showModal();
     showForm();
-    return () => {
-      if (opener instanceof HTMLElement && opener.isConnected) opener.focus();
-    };
+    // A dialog belongs to its page.
+    addEventListener("popstate", () => element.current?.close(), { signal: closed.signal });
   }, []);
   const onInput = () => {
     setHasInput(true);
@@ -157,6 +201,7 @@ export function Dialog({ title, button, submit, close, change, isReady = true, o
   /** For an answer after the dialog is closed. The user has moved on, so the page stays. */
   const tell = (/** @type {Done} */ { text, kind }) => close(onlyReads ? undefined : { text: html`${title}: ${text}`, kind });
   const cancel = () => {
+    if (closed.signal.aborted) return;
     if (isSending) tell({ text: "The change was sent already. Its result will appear here.", kind: "pending" });
     else close();
   };
@@ -169,9 +214,13 @@ export function Dialog({ title, button, submit, close, change, isReady = true, o
       const done = await submit(new FormData(/** @type {HTMLFormElement} */ (event.target)), closed.signal);
       if (done) (closed.signal.aborted ? tell : close)(done);
     } catch (error) {
-      const text = error instanceof Error ? error.message : String(error);
-      if (closed.signal.aborted) tell({ text, kind: "warning" });
-      else setProblem(text);
+      if (closed.signal.aborted) {
+        tell({ text: error instanceof Error ? error.message : String(error), kind: "warning" });
+      } else {
+        const text = problemText(error);
+        setProblem(text);
+        showField(text);
+      }
     } finally {
       setSending(false);
     }

@@ -207,7 +207,7 @@ function Register({ close }) {
     /** @type {CircuitName} */
     const name = { identifier: String(form.get("identifier")), ...(scope !== "" && { scope }) };
     const ms = parseDuration(String(form.get("expiry")));
-    if (ms === undefined) throw new Error(`"${form.get("expiry")}" is not a time such as 10s or 1h 30m.`);
+    if (ms === undefined) throw new Error(`How long the circuit stays open: "${form.get("expiry")}" is not a time such as 10s or 1h 30m.`);
     const policy = { max_attempts: Number(form.get("max_attempts")), expiry: { ms } };
     await request("POST", "/v1/circuits", { name, policy, ...why(form) });
     return { text: `${nameText(name)} is registered.`, page: `${circuitPage(name)}#report` };

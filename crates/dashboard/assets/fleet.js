@@ -101,6 +101,11 @@ export function serviceLink({ service }) {
 }
 
 /** @param {Client} client */
+export function clientKey({ service, host, address, pid, sessions }) {
+  return JSON.stringify([service, host, address, pid, sessions[0]]);
+}
+
+/** @param {Client} client */
 export function hostName({ host, address, pid }) {
   return html`<bdi class="host" title=${address}>${visible(host || address)}${pid && html` <small>pid ${pid}</small>`}</bdi>`;
 }
@@ -113,7 +118,7 @@ export function Services({ header, services }) {
     ["With failures", ({ failing_replicas: count }) => number(count)],
     ...callColumns(header),
     ["Dropped outcomes", ({ dropped_outcomes: count }) => marked(count)],
-  ], worstFirst(services));
+  ], worstFirst(services), ({ service }) => service);
 }
 
 /**

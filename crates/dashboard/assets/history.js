@@ -1,17 +1,19 @@
 // The history of a circuit as a chart, and policies to try on it.
 
 import { circuitPage, circuitPath, request } from "./api.js";
-import { RANGES, fittingRange } from "./axes.js";
+import { PERIODS, RANGES, fittingRange } from "./axes.js";
 import { Chart } from "./chart.js";
 import { needsAllRules, withAllRules } from "./class-rules.js";
 import { Dialog, Field, Name, Select } from "./dialog.js";
+import { InDoubt } from "./doubt.js";
 import { clock, counted, duration } from "./format.js";
+import { useRange } from "./parameters.js";
 import { changesIn, valuesOf } from "./policy.js";
 import { usePolled } from "./poll.js";
 import { happened, interventions, stretches } from "./state.js";
-import { suspensions } from "./suspensions.js";
-import { callsIn } from "./traffic.js";
-import { html, useMemo, useState } from "./ui.js";
+import { suspensionsIn } from "./suspensions.js";
+import { TRAFFIC_INTERVAL_MS, callsIn } from "./traffic.js";
+import { html, useContext, useLayoutEffect, useMemo, useRef, useState } from "./ui.js";
 import { navigate } from "./urls.js";
 
 /** @typedef {import("./types.js").Circuit} Circuit */
@@ -20,54 +22,41 @@ import { navigate } from "./urls.js";
 /** @typedef {import("./types.js").Trial} Trial */
 /** @typedef {import("./types.js").TriedOpening} TriedOpening */
 
-const HOUR_MS = 3_600_000;
 const REFRESH_MS = 15_000;
 
 /** The node refuses a trial of an adaptive policy. */
 const NOT_ADAPTIVE = { defaultValue: "no", hint: "Recorded calls cannot show what an adaptive policy would have done" };
 
-/** @type {[string, string][]} */
-const PERIODS = [
-  [String(HOUR_MS), "hour"],
-  [String(24 * HOUR_MS), "day"],
-  [String(7 * 24 * HOUR_MS), "7 days"],
-  [String(14 * 24 * HOUR_MS), "14 days"],
-];
-
 /**
- * @param {{ circuit: Circuit, recent?: import("./chart.js").Calls, events: CircuitEvent[],
- *   clients?: import("./types.js").Client[], fitMs: number }} props
- *   `recent` are the calls of the last 5 minutes, and `events` the newest events. Until the user
- *   chooses a range, it contains the last `fitMs`.
+ * @param {{ circuit: Circuit, events: CircuitEvent[], clients?: import("./types.js").Client[],
+ *   fitMs: number }} props `events` are the newest events. Until the user chooses a range, it
+ *   contains the last `fitMs`.
  */
-export function History({ circuit, recent, events, clients, fitMs }) {
-  const [chosen, setChosen] = useState("");
+export function History({ circuit, events, clients, fitMs }) {
+  const [chosen, setChosen] = useRange(RANGES);
   const range = chosen || fittingRange(fitMs);
-  const path = () => circuitPath(circuit.name, "history", { since_ms: range });
+  const isShortest = range === RANGES[0][0];
+  const path = () => circuitPath(circuit.name, "history", { since_ms: range, ...(isShortest && { tenths: true }) });
   /** @type {{ data?: CircuitHistory, problem?: string }} */
-  const { data: history, problem } = usePolled(path, REFRESH_MS, circuit.generation);
-  const live = range === RANGES[0][0] ? recent : undefined;
+  const { data: history, problem } = usePolled(path, isShortest ? TRAFFIC_INTERVAL_MS : REFRESH_MS, `${circuit.generation} ${circuit.shedding?.since}`);
+  const knownAt = useContext(InDoubt)?.knownAt;
   const chart = useMemo(() => {
-    const calls = live ?? (history && callsIn(history));
-    if (!calls) return null;
-    const [from, to] = [calls.from, calls.to].map((time) => new Date(time).toISOString());
+    if (!history) return null;
+    const calls = callsIn(history);
     // The history can lack the newest events.
-    const recorded = history?.events ?? [];
-    const newer = events.filter(({ revision }) => revision > (recorded.at(-1)?.revision ?? 0)).reverse();
-    const all = [...recorded, ...newer].filter(({ time }) => Date.parse(time) >= calls.from);
-    const states = stretches({ from, to, events: all, gaps: history?.gaps ?? [] }, circuit);
-    // A suspension can have begun before the range.
-    const earlier = events.filter(({ revision }) => revision < (recorded[0]?.revision ?? 0)).reverse();
-    const suspended = suspensions([...earlier, ...recorded, ...newer], calls.to, clients);
-    return html`<${Chart} calls=${calls} stretches=${states} suspensions=${suspended} interventions=${interventions(all, circuit)} />`;
-  }, [live, history, clients, circuit.state, circuit.shedding?.since, events[0]?.revision, events.length]);
+    const newer = events.filter(({ revision }) => revision > (history.events.at(-1)?.revision ?? 0)).reverse();
+    const all = [...history.events, ...newer].filter(({ time }) => Date.parse(time) >= calls.from);
+    const unknown = knownAt !== undefined && knownAt < calls.to ? [{ from: new Date(knownAt).toISOString(), to: history.to }] : [];
+    const states = stretches({ ...history, events: all, gaps: [...history.gaps, ...unknown] }, circuit);
+    return html`<${Chart} calls=${calls} stretches=${states} suspensions=${suspensionsIn(history, clients)} interventions=${interventions(all, circuit)} />`;
+  }, [history, clients, knownAt, circuit.state, circuit.shedding?.since, events[0]?.revision, events.length]);
   return html`
     <section class="history">
       <div class="title">
         <h2>History</h2>
         <${RangeChoice} label="Last" ranges=${RANGES} range=${range} choose=${setChosen} />
       </div>
-      ${problem && html`<p class="note">${problem}</p>`}
+      ${problem && html`<p class="problem">${history ? `The calls since ${clock(history.to)} are not known.` : "The calls are not known."} ${problem}</p>`}
       ${chart ?? (!problem && html`<p class="note">Loading...</p>`)}
       ${history && history.gaps.length > 0 && html`<p class="note">No node has the history of the times whose state is not known.</p>`}
       <${GoToTime} name=${circuit.name} />
@@ -141,13 +130,16 @@ export function TryPolicy({ circuit, close }) {
 
 /** @param {{ trial: Trial }} props */
 function Result({ trial }) {
+  const element = useRef(/** @type {HTMLElement | null} */ (null));
+  // It is at the end of a long form.
+  useLayoutEffect(() => void element.current?.scrollIntoView({ block: "nearest" }), [trial]);
   const times = (/** @type {string} */ verdict) => trial.openings.filter((opening) => opening.verdict === verdict).length;
   const [opens, mayOpen] = [times("opens"), times("may_open")];
   const parts = [opens && `opens ${counted(opens, "time")}`, mayOpen && `may open ${counted(mayOpen, "time")}`];
   const text = parts.filter(Boolean).join(", and ") || "stays closed";
   const length = duration(Math.round((Date.parse(trial.to) - Date.parse(trial.from)) / 60_000) * 60_000);
   return html`
-    <div class="found" role="status">
+    <div class="found" role="status" ref=${element}>
       <p><strong>The circuit ${text}${trial.cut_at ? ` up to ${clock(trial.cut_at)}` : ""}.</strong></p>
       ${trial.cut_at && html`<p>The trial reached its limit there, and says nothing about the time after that.</p>`}
       ${trial.gaps.map((gap) => html`<p>No node has the history from ${clock(gap.from)} to ${clock(gap.to)}.</p>`)}

@@ -1,34 +1,37 @@
 // The page of incidents: those that last, and those that have ended, of all circuits.
 
-import { circuitPage } from "./api.js";
+import { circuitPage, request } from "./api.js";
+import { PERIODS } from "./axes.js";
 import { Badge, useHealth } from "./badge.js";
 import { Name } from "./dialog.js";
+import { InDoubt } from "./doubt.js";
 import { TimeLink } from "./events.js";
 import { ago, clock, number, roughly } from "./format.js";
-import { usePolled } from "./poll.js";
+import { RangeChoice } from "./history.js";
+import { useRange, useSwitch } from "./parameters.js";
+import { useRead } from "./poll.js";
 import { table } from "./table.js";
 import { explained } from "./trouble.js";
-import { html, useEffect, useState } from "./ui.js";
+import { html, useContext, useEffect } from "./ui.js";
 
 /** @typedef {import("./types.js").CircuitIncident} CircuitIncident */
 
-const HOUR_MS = 3_600_000;
 const INTERVAL_MS = 5_000;
 /** The number of incidents of each kind that the page shows at first, and after "Show more". */
 const [FIRST, MOST] = [50, 1_000];
 /** The number of gaps that the page names. */
 const GAPS = 3;
 
-/** @type {[number, string][]} */
-const PERIODS = [[HOUR_MS, "hour"], [24 * HOUR_MS, "day"], [7 * 24 * HOUR_MS, "7 days"], [14 * 24 * HOUR_MS, "14 days"]];
-
 /** @param {{ live: import("./live.js").Live, now: number }} props `now` is cluster time. */
 export function IncidentsPage({ live, now }) {
   useEffect(() => live.show(null), []);
-  const [sinceMs, setSinceMs] = useState(PERIODS[1][0]);
-  const [limit, setLimit] = useState(FIRST);
+  const [chosen, setRange] = useRange(PERIODS);
+  const range = chosen || PERIODS[1][0];
+  const [showsAll, setShowsAll] = useSwitch("all");
+  const read = () => request("GET", `/v1/incidents?since_ms=${range}&limit=${showsAll ? MOST : FIRST}`);
   /** @type {{ data?: import("./types.js").IncidentList, problem?: string }} */
-  const { data: list, problem } = usePolled(() => `/v1/incidents?since_ms=${sinceMs}&limit=${limit}`, INTERVAL_MS);
+  const { data: list, problem } = useRead(range, read, INTERVAL_MS, showsAll);
+  const isOutdated = useContext(InDoubt) !== undefined || problem !== undefined;
   const incidents = list?.incidents ?? [];
   const healthOf = useHealth(incidents.map(({ name }) => name));
   const ongoing = incidents.filter(({ incident }) => !incident.ended_at);
@@ -45,31 +48,29 @@ export function IncidentsPage({ live, now }) {
     ["Failed", ({ incident }) => number(incident.failures)],
     ["Rejected", ({ incident }) => number(incident.rejected)],
   ];
-  const more = limit === FIRST ? html`<button class="link" onClick=${() => setLimit(MOST)}>Show more</button>` : html`<code>brama incidents</code> lists more.`;
+  const idOf = (/** @type {CircuitIncident} */ { incident }) => incident.id;
+  const none = isOutdated ? "It is not known whether a circuit has an incident now." : "No circuit has an incident now.";
+  const more = !showsAll ? html`<button class="link" onClick=${() => setShowsAll(true)}>Show more</button>` : html`<code>brama incidents</code> lists more.`;
   return html`
     <main class="incidents">
       <h1>Incidents</h1>
-      ${problem && html`<p class="problem">${problem}</p>`}
+      ${problem && html`<p class="problem">${list ? "Newer incidents are not known." : "The incidents are not known."} ${problem}</p>`}
       ${!list && !problem && html`<p class="note">Loading...</p>`}
       ${list && html`
         <section>
-          <h2>Ongoing</h2>
-          ${ongoing.length === 0 ? html`<p class="note">No circuit has an incident now.</p>` : table("Ongoing incidents", columns.filter(([name]) => name !== "Ended"), ongoing)}
+          <h2>${isOutdated ? "Ongoing, as last known" : "Ongoing"}</h2>
+          ${ongoing.length === 0 ? html`<p class="note">${none}</p>` : table("Ongoing incidents", columns.filter(([name]) => name !== "Ended"), ongoing, idOf)}
           ${list.ongoing > ongoing.length && html`<p class="note">These are the newest ${number(ongoing.length)} of ${number(list.ongoing)}. ${more}</p>`}
         </section>
       `}
       <section>
         <div class="title">
           <h2>Ended</h2>
-          <label>
-            Last <select onChange=${(/** @type {Event} */ { target }) => setSinceMs(Number(/** @type {HTMLSelectElement} */ (target).value))}>
-              ${PERIODS.map(([ms, text]) => html`<option value=${ms} selected=${ms === sinceMs}>${text}</option>`)}
-            </select>
-          </label>
+          <${RangeChoice} label="Last" ranges=${PERIODS} range=${range} choose=${setRange} />
         </div>
         ${list && html`<${Gaps} gaps=${list.gaps} />`}
-        ${list && ended.length === 0 && html`<p class="note">${list.gaps.length > 0 ? "No incident is recorded for the rest of this time." : "No incident has ended in this time."}</p>`}
-        ${ended.length > 0 && table("Ended incidents", columns, ended)}
+        ${list && ended.length === 0 && html`<p class="note">${list.gaps.length > 0 || isOutdated ? "No incident is recorded for the rest of this time." : "No incident has ended in this time."}</p>`}
+        ${ended.length > 0 && table("Ended incidents", columns, ended, idOf)}
         ${list && list.next_before_revision > 0 && html`<p class="note">There can be older ones. ${more}</p>`}
       </section>
     </main>

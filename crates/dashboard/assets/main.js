@@ -7,10 +7,13 @@ import { ClientsPage, ServicePage } from "./clients-page.js";
 import { ClusterPage } from "./cluster-page.js";
 import { forgetOtherActor, OutOfReach } from "./dialog.js";
 import { ActionDialog } from "./dialogs.js";
+import { InDoubt, contactText } from "./doubt.js";
 import { serviceText } from "./fleet.js";
+import { keepFocus } from "./focus.js";
 import { clock, counted, number } from "./format.js";
 import { IncidentsPage } from "./incidents-page.js";
 import { Live } from "./live.js";
+import { keyOf } from "./model.js";
 import { useNotices } from "./notices.js";
 import { Paused } from "./poll.js";
 import { Actions, outOfReach } from "./rights.js";
@@ -97,6 +100,7 @@ function setTitle(change) {
  */
 function alarmText({ connection, counts, problems }) {
   if (connection.status === "lost") return connection.needsToken ? "signed out" : "no connection";
+  if (isBehind(connection)) return "not known";
   const unhealthy = WORST_FIRST.filter((condition) => condition !== "healthy" && counts[condition] > 0);
   const parts = unhealthy.map((condition) => `${number(counts[condition])} ${condition}`);
   if (problems.length > 0) parts.push(counted(problems.length, "warning"));
@@ -105,15 +109,25 @@ function alarmText({ connection, counts, problems }) {
 
 function App() {
   const [update, setUpdate] = useState(/** @type {Update | null} */ (null));
-  const [url, setUrl] = useState(location.href);
-  const [pausedAt, setPausedAt] = useState(0);
+  const [, setUrl] = useState(location.href);
+  const url = location.href;
+  /** When the user paused, and what the page knew then. */
+  const [paused, setPaused] = useState(/** @type {{ at: number, knownAt?: number, isInDoubt: boolean } | null} */ (null));
   const [dialog, setDialog] = useState(/** @type {{ id: number, action: Action } | null} */ (null));
   const [notices, notify] = useNotices(dialog !== null);
   const [changes, setChanges] = useState(0);
   const time = useTime();
+  const resume = () => {
+    live.pause(false);
+    setPaused(null);
+  };
   useEffect(() => {
     receive = (next) => setUpdate((previous) => ({ ...previous, ...next }));
-    const show = () => setUrl(location.href);
+    const show = () => {
+      // A pause keeps the page that somebody reads. Another page has nothing to keep.
+      resume();
+      setUrl(location.href);
+    };
     addEventListener("popstate", show);
     document.addEventListener("click", followLink);
     document.addEventListener("keydown", focusSearch);
@@ -126,26 +140,32 @@ function App() {
     setTitle({ page: /** @type {Record<string, string | null>} */ (titles)[pathname] ?? "" });
   }, [url]);
   const identity = useIdentity();
-  const isLost = update !== null && lost(update.connection, time);
+  const connection = update?.connection;
+  const clockOffset = connection?.clockOffset ?? 0;
+  const outage = connection && outageOf(connection, time);
+  const isLost = outage === "lost";
   // A stalled cluster still tries each change, and a mode is what its operator may need most.
-  const lacksMajority = update !== null && !update.connection.hasQuorum && !update.connection.isOnlyStalled;
-  const cutOff = isLost ? "lost" : lacksMajority ? "minority" : undefined;
+  const cutOff = outage === "stalled" ? undefined : outage;
+  const doubt = outage || paused?.isInDoubt ? { knownAt: (paused ?? connection)?.knownAt, now: time + clockOffset } : undefined;
+  const isOutdated = doubt !== undefined || paused !== null;
   const begin = (/** @type {Action} */ action) => setDialog({ id: ++dialogs, action });
-  const actions = useMemo(() => ({ token: identity?.token, cutOff, begin }), [identity, cutOff]);
+  const actions = useMemo(() => ({ token: identity?.token, cutOff, isOutdated, begin }), [identity, cutOff, isOutdated]);
 
   const pause = () => {
-    live.pause(pausedAt === 0);
-    setPausedAt(pausedAt === 0 ? Date.now() : 0);
+    live.pause(true);
+    setPaused({ at: Date.now(), knownAt: connection?.knownAt, isInDoubt: outage !== undefined });
   };
   const finish = (/** @type {number} */ id, /** @type {Done | undefined} */ done) => {
     // An answer can arrive while the next dialog is open.
     setDialog((open) => (open?.id === id ? null : open));
     if (!done) return;
     notify({ id, ...done });
+    // Otherwise the page would contradict the notice.
+    resume();
     setChanges((count) => count + 1);
     if (done.page) navigate(done.page);
   };
-  const now = (pausedAt || time) + (update?.connection.clockOffset ?? 0);
+  const now = (paused?.at ?? time) + clockOffset;
   const common = { live, update, now };
   const isDev = update?.connection.cluster?.name === "dev" && identity !== null && !identity.token;
   const scope = searchParams.get("scope");
@@ -162,24 +182,24 @@ function App() {
         <a href="${ROOT}cluster" aria-current=${pathname === "/cluster" && "page"}>Cluster</a>
       </nav>
       <${SignedIn} token=${identity?.token} signOut=${session.id === "" ? undefined : signOutHere} />
-      <button class="pause" aria-pressed=${pausedAt !== 0} aria-label="Pause updates" onClick=${pause}>Pause<span class="wide"> updates</span></button>
+      <button class="pause" aria-pressed=${paused !== null} aria-label="Pause updates" onClick=${paused ? resume : pause}>Pause<span class="wide"> updates</span></button>
     </header>
     <div role="status">
-      ${pausedAt !== 0 && html`<p class="banner">Paused at ${clock(pausedAt)}.</p>`}
-      ${update && html`<${Problem} connection=${update.connection} isLost=${isLost} />`}
+      ${paused && html`<p class="banner">Paused at ${clock(paused.at)}.</p>`}
+      ${outage && html`<${Problem} connection=${connection} outage=${outage} doubt=${doubt} />`}
       ${update?.connection.cluster?.warnings.map((text) => html`<p class="banner">Warning: ${text}.</p>`)}
       ${notices}
     </div>
     ${update && !isLost && pathname !== "/cluster" && html`<${Warnings} problems=${update.problems} />`}
-    <${KnownHealth.Provider} value=${{ live, health: update?.health }}>
-      <div class=${isLost ? "outdated" : ""}>
+    <${InDoubt.Provider} value=${doubt}><${KnownHealth.Provider} value=${{ live, health: update?.health }}>
+      <div class=${doubt && pathname !== "/cluster" ? "outdated" : ""}>
         <${Actions.Provider} value=${actions}>
-          <${Paused.Provider} value=${pausedAt !== 0}>
-            ${pathname === "/circuit" && html`<${CircuitPage} name=${name} at=${searchParams.get("at")} isDev=${isDev} ...${common} />`}
+          <${Paused.Provider} value=${paused !== null}>
+            ${pathname === "/circuit" && html`<${CircuitPage} key=${keyOf(name)} identity=${identity} name=${name} at=${searchParams.get("at")} isDev=${isDev} ...${common} />`}
             ${pathname === "/incidents" && html`<${IncidentsPage} live=${live} now=${now} />`}
             ${pathname === "/clients" && html`<${ClientsPage} live=${live} />`}
             ${pathname === "/service" && html`<${ServicePage} key=${service} live=${live} service=${service} />`}
-            ${pathname === "/cluster" && html`<${ClusterPage} isPaused=${pausedAt !== 0} version=${changes} live=${live} />`}
+            ${pathname === "/cluster" && html`<${ClusterPage} version=${changes} live=${live} />`}
             ${pathname === "/" && html`<${CircuitsPage} ...${common} />`}
           <//>
         <//>
@@ -189,34 +209,39 @@ function App() {
           <${ActionDialog} action=${dialog.action} close=${(/** @type {Done | undefined} */ done) => finish(dialog.id, done)} />
         <//>
       `}
-    <//>
+    <//><//>
   `;
+}
+
+/** Whether the node has said that it does not know the present. @param {Connection} connection */
+function isBehind({ hasQuorum, isStale }) {
+  return !hasQuorum || Boolean(isStale);
 }
 
 /**
- * Whether the page may be out of date.
+ * Why the page does not know the present. `undefined`: it does.
  * @param {Connection} connection
  * @param {number} time
+ * @returns {"lost" | "minority" | "stalled" | undefined}
  */
-function lost({ status, updatedAt }, time) {
-  return status === "lost" || (updatedAt !== undefined && time - updatedAt > SILENCE_MS);
+function outageOf(connection, time) {
+  const { status, updatedAt, contact = "current" } = connection;
+  const isSilent = updatedAt !== undefined && time - updatedAt > SILENCE_MS;
+  // A node that answers can have no stream, because it has started without a majority.
+  if (contact === "current" ? status === "lost" || isSilent : status === "live" && isSilent) return "lost";
+  if (status === "live" ? !isBehind(connection) : contact === "current") return undefined;
+  return contact === "stalled" ? "stalled" : "minority";
 }
 
-/** @param {{ connection: Connection, isLost: boolean }} props */
-function Problem({ connection, isLost }) {
-  const { updatedAt, problem, hasQuorum, cluster } = connection;
+/** @param {{ connection: Connection, outage: ReturnType<typeof outageOf>, doubt: import("./doubt.js").Doubt }} props */
+function Problem({ connection, outage, doubt }) {
+  const { updatedAt, problem, contact, cluster } = connection;
   const links = (cluster?.others ?? []).map((address) => html`<a href=${`${location.protocol}//${address}${nodePath(location.pathname)}${location.search}`}>${address}</a> `);
-  const others = links.length > 0 && html`${" Other nodes: "}${links}`;
-  if (isLost) return html`<p class="banner problem">Connection lost. ${updatedAt && `Last update at ${clock(updatedAt)}.`} ${problem}${others}</p>`;
-  if (hasQuorum) return null;
-  if (connection.isOnlyStalled) {
-    return html`<p class="banner problem">The cluster is stalled, so clients decide alone. The states here may not be theirs.</p>`;
-  }
-  return html`
-    <p class="banner problem">
-      This node is not in contact with a majority of the cluster. Clients may obey other states, and nothing can be changed here.${others}
-    </p>
-  `;
+  const others = links.length > 0 && outage !== "stalled" && html`${" Other nodes: "}${links}`;
+  if (outage === "lost") return html`<p class="banner problem">Connection lost. ${updatedAt && `Last update at ${clock(updatedAt)}.`} ${problem}${others}</p>`;
+  // It has no age, because a screen reader would read the banner again each second.
+  const since = doubt.knownAt === undefined ? "" : ` since ${clock(doubt.knownAt)}`;
+  return html`<p class="banner problem">${contactText(contact)} The conditions are not known${since}.${others}</p>`;
 }
 
 /** @param {{ problems: Update["problems"] }} props The page of the cluster has the details. */
@@ -265,4 +290,5 @@ if (session.id !== "") {
   addEventListener("pageshow", ({ persisted }) => persisted && reloadWhenAnswered());
 }
 page.replaceChildren();
+keepFocus(page);
 render(html`<${App} />`, page);

@@ -2,6 +2,7 @@
 //
 // Circuits are replaced, never changed, so a copy of the table is a snapshot.
 
+import { visible } from "./format.js";
 import { recentIncident } from "./state.js";
 import { NOTABLE_SHARE, shownFigures } from "./traffic.js";
 
@@ -24,8 +25,9 @@ import { NOTABLE_SHARE, shownFigures } from "./traffic.js";
  * @typedef {{ condition: Condition, unsuccessful?: number }} Health With the current share of unsuccessful calls.
  *
  * @typedef Selected
- * @property {Circuit[]} circuits The worst condition first. Failing ones are sorted by their share
- *   of bad calls. Of the healthy ones, those with a recent incident come first, and then those with
+ * @property {Circuit[]} circuits The worst condition first. Outages come before the circuits that
+ *   somebody has opened. Failing ones are sorted by their share of bad calls.
+ *   Of the healthy ones, those with a recent incident come first, and then those with
  *   a few failed calls.
  * @property {Counts} counts The circuits in each condition, whatever conditions the query selects.
  *
@@ -191,7 +193,7 @@ export class Model {
     const isFound = finder(query);
     const counts = noCircuits();
     const group = () => /** @type {Circuit[]} */ ([]);
-    const groups = { down: group(), limited: group(), forced: group(), recovered: group(), stray: group(), healthy: group() };
+    const groups = { down: group(), opened: group(), limited: group(), forced: group(), recovered: group(), stray: group(), healthy: group() };
     const failingByRank = RANK_SHARES.map(group);
     const badShare = (/** @type {Circuit} */ circuit) => {
       const figures = shownFigures(circuit, this.traffic.get(keyOf(circuit.name)), now);
@@ -203,15 +205,16 @@ export class Model {
       counts[condition] += 1;
       if (!hasSelectedCondition(query, circuit)) continue;
       if (condition === "failing") failingByRank[RANK_SHARES.findIndex((share) => badShare(circuit) >= share)].push(circuit);
+      else if (condition === "down" && circuit.incident?.rule === "manual") groups.opened.push(circuit);
       else if (condition !== "healthy") groups[condition].push(circuit);
       else if (recentIncident(circuit, now)) groups.recovered.push(circuit);
       else groups[badShare(circuit) > 0 ? "stray" : "healthy"].push(circuit);
     }
-    const { down, limited, forced, recovered, stray, healthy } = groups;
+    const { down, opened, limited, forced, recovered, stray, healthy } = groups;
     // The times of a node have one format and one zone, so they sort as text.
     const endOf = (/** @type {Circuit} */ circuit) => circuit.last_incident?.ended_at ?? "";
     recovered.sort((a, b) => Number(endOf(a) < endOf(b)) - Number(endOf(a) > endOf(b)));
-    return { circuits: down.concat(limited, ...failingByRank, forced, recovered, stray, healthy), counts };
+    return { circuits: down.concat(opened, limited, ...failingByRank, forced, recovered, stray, healthy), counts };
   }
 
   /** The scopes of all circuits, sorted; `""` if some have none. */
@@ -265,7 +268,9 @@ function hasSelectedCondition({ conditions, states }, circuit) {
 
 /** @param {Circuit} circuit */
 function searchText({ name, metadata }) {
-  return [name.scope ?? "", name.identifier, ...Object.entries(metadata).flat()].join("\n").toLowerCase();
+  // People paste a name as the page or the command line has printed it.
+  const printed = (/** @type {(part: string) => string} */ show) => (name.scope === undefined ? "" : `${show(name.scope)}/`) + show(name.identifier);
+  return [...new Set([printed(String), printed(visible)]), ...Object.entries(metadata).flat()].join("\n").toLowerCase();
 }
 
 /**

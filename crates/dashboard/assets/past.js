@@ -6,14 +6,15 @@ import { Chart, stateText } from "./chart.js";
 import { Name } from "./dialog.js";
 import { EventText, Events, TimeLink } from "./events.js";
 import { FLEET_INTERVAL_MS } from "./fleet.js";
-import { ago, clock } from "./format.js";
+import { ago, clock, roughly } from "./format.js";
 import { GoToTime, RangeChoice } from "./history.js";
+import { useRange } from "./parameters.js";
 import { usePolled } from "./poll.js";
 import { stallTimes } from "./stalls.js";
 import { interventions, stretches } from "./state.js";
-import { suspectText, suspensions } from "./suspensions.js";
+import { suspectText, suspensionsIn } from "./suspensions.js";
 import { callsIn } from "./traffic.js";
-import { html, unbroken, useMemo, useState } from "./ui.js";
+import { html, unbroken, useMemo } from "./ui.js";
 
 /** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {import("./types.js").CircuitEvent} CircuitEvent */
@@ -36,37 +37,30 @@ const NAMED = 5;
  * The history between two times.
  * @param {CircuitName} name
  * @param {[number, number] | null} times `null`: there is nothing to read.
- * @param {number} clockOffset Cluster time, less the time of this machine.
  * @param {Record<string, number>} parameters
  * @param {number} [intervalMs]
  * @returns {{ data?: CircuitHistory, problem?: string }}
  */
-function useHistory(name, times, clockOffset, parameters, intervalMs = SETTLED_REFRESH_MS) {
-  // The node counts back from its present, so each request has other numbers.
-  const path = times && (() => {
-    const now = Math.round(Date.now() + clockOffset);
-    const since = Math.min(Math.max(1, now - times[0]), MAX_SINCE_MS);
-    return circuitPath(name, "history", { since_ms: since, length_ms: Math.max(1, times[1] - (now - since)), ...parameters });
-  });
-  return usePolled(path, intervalMs, undefined, JSON.stringify([name, times]));
+function useHistory(name, times, parameters, intervalMs = SETTLED_REFRESH_MS) {
+  return usePolled(times && (() => circuitPath(name, "history", { from_ms: times[0], length_ms: times[1] - times[0], ...parameters })), intervalMs);
 }
 
 /** @param {CircuitEvent} event */
 const hasState = ({ name }) => name !== undefined;
 
 /**
- * @param {{ name: CircuitName, circuit?: Circuit, events: CircuitEvent[], at: number, now: number,
- *   clockOffset: number }} props `events` are the newest ones, which the history can lack.
+ * @param {{ name: CircuitName, circuit?: Circuit, events: CircuitEvent[], at: number, now: number }} props
+ *   `events` are the newest ones, which the history can lack.
  */
-export function Past({ name, circuit, events, at, now, clockOffset }) {
-  const [range, setRange] = useState(RANGES[1][0]);
+export function Past({ name, circuit, events, at, now }) {
+  const [chosen, setRange] = useRange(RANGES.slice(1));
+  const range = chosen || RANGES[1][0];
   const from = Math.floor((at - Number(range) / 2) / MINUTE_MS) * MINUTE_MS;
   const to = from + Number(range);
   const isKept = at <= now + MINUTE_MS && at > now - MAX_SINCE_MS;
   const interval = to > now - MINUTE_MS ? REFRESH_MS : SETTLED_REFRESH_MS;
-  const { data: history, problem } = useHistory(name, isKept ? [from, to] : null, clockOffset, { max_events: MAX_EVENTS }, interval);
-  // It overlaps the range, because both are read at slightly different times.
-  const before = useHistory(name, isKept ? [from - LOOK_BACK_MS, from + MINUTE_MS] : null, clockOffset, { step_ms: DAY_MS, max_events: 200 });
+  const { data: history, problem } = useHistory(name, isKept ? [from, to] : null, { max_events: MAX_EVENTS }, interval);
+  const before = useHistory(name, isKept ? [from - LOOK_BACK_MS, from] : null, { step_ms: DAY_MS, max_events: 200 });
   const isRead = history !== undefined && (before.data ?? before.problem) !== undefined;
   const known = useMemo(() => {
     const newest = history?.events.at(-1)?.revision ?? 0;
@@ -76,9 +70,9 @@ export function Past({ name, circuit, events, at, now, clockOffset }) {
   }, [history, before.data, events[0]?.revision, events.length, to]);
   // If nothing had happened for a long time, only the next event knows the state.
   const needsLater = isRead && !known.some(hasState);
-  const { data: later } = useHistory(name, needsLater ? [to, to + MAX_SINCE_MS] : null, clockOffset, { step_ms: DAY_MS, max_events: MAX_EVENTS });
+  const { data: later } = useHistory(name, needsLater ? [from, from + MAX_SINCE_MS] : null, { step_ms: DAY_MS, max_events: MAX_EVENTS });
   const inRange = useMemo(() => known.filter(({ time }) => Date.parse(time) >= from).reverse(), [known, from]);
-  const needsLookUp = circuit && known.some(({ suspects, suspect_clients: stored }) => (suspects?.length ?? 0) > (stored?.length ?? 0));
+  const needsLookUp = circuit && history?.suspensions?.some(({ client }) => client.session && !client.host);
   /** @type {{ data?: import("./types.js").CallerList }} */
   const { data: callers } = usePolled(needsLookUp ? () => circuitPath(name, "callers") : null, FLEET_INTERVAL_MS);
   const clients = callers?.failing;
@@ -90,12 +84,12 @@ export function Past({ name, circuit, events, at, now, clockOffset }) {
     const cut = history.events.length === MAX_EVENTS ? [{ from: history.from, to: history.events[0].time }] : [];
     const gaps = [...history.gaps, ...cut];
     const states = stretches({ ...history, events: known, gaps }, { ...circuit, state });
-    const suspended = suspensions(known, Date.parse(history.to), clients);
+    const suspended = suspensionsIn(history, clients);
     const counts = interventions(inRange.toReversed(), { policy: circuit?.policy });
     const calls = callsIn(history);
     const time = Math.min(at, Date.parse(history.to) - 1);
     return [
-      html`<${Summary} name=${name} at=${time} end=${Date.parse(history.to)} states=${states} stalls=${calls.stalls} suspended=${suspended} events=${known} />`,
+      html`<${Summary} name=${name} at=${time} states=${states} stalls=${calls.stalls} suspended=${suspended} events=${known} />`,
       html`<${Chart} calls=${calls} stretches=${states} suspensions=${suspended} interventions=${counts} at=${at} />`,
     ];
   }, [history, isRead, known, later, clients, at, circuit?.state]);
@@ -122,16 +116,16 @@ export function Past({ name, circuit, events, at, now, clockOffset }) {
 /**
  * What clients obeyed at a time. People seldom know the second, so it has the suspensions within a
  * minute of that time.
- * @param {{ name: CircuitName, at: number, end: number, states: import("./state.js").Stretch[],
+ * @param {{ name: CircuitName, at: number, states: import("./state.js").Stretch[],
  *   suspended: import("./suspensions.js").Suspension[], events: CircuitEvent[],
- *   stalls: import("./stalls.js").Stall[] }} props `end` is that of the range.
+ *   stalls: import("./stalls.js").Stall[] }} props
  */
-function Summary({ name, at, end, states, stalls, suspended, events }) {
+function Summary({ name, at, states, stalls, suspended, events }) {
   const state = states.findLast(({ from, to }) => from <= at && at < to)?.state;
   const isChange = (/** @type {CircuitEvent} */ event) => event.mode || event.new_state !== event.previous_state || (event.shedding && !event.shadow);
   const change = state === "gap" ? undefined : events.findLast((event) => Date.parse(event.time) <= at && hasState(event) && isChange(event));
   const near = suspended.filter(({ from, to }) => from <= at + MINUTE_MS && to >= at - MINUTE_MS);
-  const named = near.slice(0, NAMED).map(({ client, from, to }) => html`<p><bdi>${suspectText(client)}</bdi> from ${clock(from)} to ${clock(to)}${to >= end && " or later"}</p>`);
+  const named = near.slice(0, NAMED).map(({ client, from, to, lasts }) => html`<p><bdi>${suspectText(client)}</bdi> from ${clock(from)} ${lasts ? "until now" : `to ${clock(to)}`} (${roughly(to - from)})</p>`);
   const stall = stalls.find(({ from, to }) => from <= at && at <= to);
   const hasIncident = state !== undefined && state !== "gap" && state !== "closed";
   /** @type {[string, unknown][]} */

@@ -22,6 +22,9 @@ import { duration, parseDuration, visible } from "./format.js";
  *
  * @typedef {{ option: Option, text: string, isOwn: boolean }} Value
  *
+ * @typedef {{ before?: Policy, after?: Policy, global_before?: Record<string, number>,
+ *   global_after?: Record<string, number> }} Change The global options are times in milliseconds.
+ *
  * @typedef {{ value: string, layer: string, level: string, profile?: string, owner?: string }} LayerValue
  * @typedef {{ option: string, applies: LayerValue, hides: LayerValue[] }} Origin
  */
@@ -32,7 +35,7 @@ export const INHERIT = "inherit";
 /** @type {Form} */
 const COUNT = {
   format: String,
-  parse: (text) => (/^\d+$/.test(text) ? Number(text) : undefined),
+  parse: (text) => (/^\d+$/.test(text) && Number(text) <= NEVER_OPENS ? Number(text) : undefined),
   example: "a whole number such as 5",
 };
 
@@ -59,11 +62,15 @@ const FACTOR = {
 const SHARE = {
   format: (/** @type {number} */ value) => `${Number((100 * value).toPrecision(12))}%`,
   parse: (text) => {
+    // Any other number could be a fraction or a percentage.
+    if (text === "0") return 0;
     const percent = /^(\d+(\.\d+)?) ?%$/.exec(text);
     return percent ? Number((Number(percent[1]) / 100).toPrecision(15)) : undefined;
   },
   example: "a share such as 25%",
 };
+
+const SHARE_OR_OFF = orOff(SHARE, 0);
 
 /** @type {Form} */
 const DURATION = { format: duration, parse: parseDuration, example: "a time such as 500ms, 30s or 1h 30m" };
@@ -135,7 +142,7 @@ const SUBJECTS = [
   [
     "Rates and slow calls",
     [
-      ["failure_rate_threshold", "failure_rate_threshold", "Share of failed calls that opens the circuit", orOff(SHARE, 0)],
+      ["failure_rate_threshold", "failure_rate_threshold", "Share of failed calls that opens the circuit", SHARE_OR_OFF],
       ["failure_count_threshold", "failure_count_threshold", "Failed calls in the window that open the circuit", orOff(COUNT, 0)],
       ["slow_call_duration", "slow_call_duration_ms", "Calls are slow after", orOff(DURATION, 0)],
       ["slow_call_rate_threshold", "slow_call_rate_threshold", "Share of slow calls that opens the circuit", SHARE],
@@ -152,7 +159,7 @@ const SUBJECTS = [
       ["initial_expiry", "initial_expiry_ms", "Progressive: length of the first opening", DURATION],
       ["max_expiry", "max_expiry_ms", "Progressive: length of the longest opening", DURATION],
       ["backoff_factor", "backoff_factor", "Progressive: factor between openings", FACTOR],
-      ["expiry_jitter", "expiry_jitter", "Random part that makes each opening longer", orOff(SHARE, 0)],
+      ["expiry_jitter", "expiry_jitter", "Random part that makes each opening longer", SHARE_OR_OFF],
       ["honor_retry_after", "honor_retry_after", "Opens for the time that a dependency asks for", YES_OR_NO],
     ],
   ],
@@ -170,6 +177,14 @@ const SUBJECTS = [
     ],
   ],
 ];
+
+/** @type {Option[]} */
+export const OPTIONS = SUBJECTS.flatMap(([, options]) => options).map(([name, field, label, form]) => ({ name, field, label, form }));
+
+/** Whether people write the values of an option in percent. @param {Option} option */
+export function isShare({ form }) {
+  return form === SHARE || form === SHARE_OR_OFF;
+}
 
 /**
  * The options with their values, by subject.
@@ -202,13 +217,15 @@ export function setValues(policy) {
 
 /**
  * The old and new values of changed options. An absent option is inherited.
- * @param {{ before?: Policy, after?: Policy }} change
+ * @param {Change} change
  */
-export function changeText({ before = {}, after = {} }) {
+export function changeText({ before = {}, after = {}, global_before: oldTimes = {}, global_after: newTimes = {} }) {
   const value = (/** @type {Policy} */ policy, /** @type {string} */ name) =>
     setValues(policy).find(({ option }) => option.name === name)?.text ?? "inherited";
   const names = setValues({ ...before, ...after }).map(({ option }) => option.name);
-  return names.map((name) => `${name} from ${value(before, name)} to ${value(after, name)}`).join(", ");
+  const time = (/** @type {number | undefined} */ ms) => (ms === undefined ? "inherited" : duration(ms));
+  const times = Object.keys({ ...oldTimes, ...newTimes }).map((field) => `${field.replace(/_ms$/, "")} from ${time(oldTimes[field])} to ${time(newTimes[field])}`);
+  return [...names.map((name) => `${name} from ${value(before, name)} to ${value(after, name)}`), ...times].join(", ");
 }
 
 /**
@@ -290,7 +307,7 @@ export function changesIn(form, own, shown) {
   /** @type {Policy} */
   const policy = {};
   const clear = [];
-  for (const [name, field, label, { parse, example }] of SUBJECTS.flatMap(([, options]) => options)) {
+  for (const { name, field, label, form: { parse, example } } of OPTIONS) {
     const text = String(form.get(name) ?? "").trim();
     if (name === "classes" && shown && text !== INHERIT) {
       const entered = text === "" ? { rules: {} } : parseRules(text);

@@ -1,11 +1,8 @@
-// What is wrong with Brama itself: nodes, webhooks and backups.
+// What is wrong with Brama itself: nodes, webhooks, backups, and the room for circuits.
 
 import { visible } from "./format.js";
 
 /** @typedef {{ summary: string, message?: string }} Problem `summary` has a few words. */
-
-/** The summary of the problem that the cluster commits nothing, or fires no timers. */
-const STALLED = "The cluster is stalled";
 
 /**
  * Each problem once, although several nodes list those of webhooks.
@@ -19,7 +16,8 @@ export function problemsOf(nodes) {
     if (!status) messages.set(`Node ${id} does not answer`, undefined);
     for (const { kind, subject, message } of status?.problems ?? []) {
       const summaries = new Map([
-        ["stalled", STALLED],
+        ["stalled", "The cluster is stalled"],
+        ["circuits_near_limit", `The table of circuits is almost full${subject ? `, and the service ${visible(subject)} has the most` : ""}`],
         ["webhook_failing", `Webhook ${visible(subject)} fails`],
         ["webhook_paused", `Webhook ${visible(subject)} is paused`],
         ["token_expiring", `Token ${visible(subject)} expires soon`],
@@ -29,14 +27,4 @@ export function problemsOf(nodes) {
     }
   }
   return [...messages].map(([summary, message]) => ({ summary, message }));
-}
-
-/**
- * Whether the cluster is stalled although a majority of its voters answers. A change can then work.
- * @param {import("./types.js").ClusterNode[]} nodes
- */
-export function isOnlyStalled(nodes) {
-  const voters = nodes.filter(({ voter }) => voter);
-  const hasMajority = 2 * voters.filter(({ status }) => status).length > voters.length;
-  return hasMajority && nodes.some(({ status }) => status?.problems?.some(({ kind }) => kind === "stalled"));
 }

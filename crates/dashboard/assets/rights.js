@@ -6,7 +6,7 @@
 import { hasPath } from "./api.js";
 import { visible } from "./format.js";
 import { MODES } from "./state.js";
-import { createContext, html, useContext } from "./ui.js";
+import { createContext, html, useContext, useState } from "./ui.js";
 
 /** @typedef {import("./dialogs.js").Action} Action */
 /** @typedef {import("./types.js").Circuit} Circuit */
@@ -16,6 +16,7 @@ import { createContext, html, useContext } from "./ui.js";
  * @typedef Situation What decides about all actions.
  * @property {Token} [token] That of the user, if there is one.
  * @property {"lost" | "minority"} [cutOff] The page has lost its node, or the node the majority.
+ * @property {boolean} [isOutdated] The circuits of the page may have changed since.
  */
 
 /** Each role may do what those before it may. */
@@ -41,8 +42,25 @@ export function rightsText({ role, scopes }) {
  * @param {Situation} situation
  * @param {Action} action
  */
-export function obstacle({ token, cutOff }, action) {
-  return refusal(token, action.kind) ?? outOfReach(cutOff, action.kind) ?? ("circuit" in action ? futility(action.kind, action.circuit) : undefined);
+export function obstacle({ token, cutOff, isOutdated }, action) {
+  const general = refusal(token, action.kind) ?? outOfReach(cutOff, action.kind);
+  if (general || !("circuit" in action)) return general;
+  if (!hasPath(action.circuit.name)) return "A URL cannot contain this name. Use the command line";
+  return isOutdated ? undefined : futility(action.kind, action.circuit);
+}
+
+/**
+ * Whether a token may see a circuit. Each of its scopes is a name, or a prefix with `*`.
+ * @param {Token | undefined} token
+ * @param {import("./types.js").CircuitName} name
+ */
+export function maySee(token, { scope = "" }) {
+  const matches = (/** @type {string} */ pattern) => {
+    const [, written, wildcard] = /^((?:\\.|[^*])*)(\*?)/s.exec(pattern) ?? [];
+    const text = written.replace(/\\(.)/gs, "$1");
+    return wildcard ? scope !== "" && scope.startsWith(text) : scope === text;
+  };
+  return !token || token.scopes.length === 0 || token.scopes.some(matches);
 }
 
 /**
@@ -72,8 +90,7 @@ export function outOfReach(cutOff, kind) {
  * @param {Action["kind"]} kind
  * @param {Circuit} circuit
  */
-function futility(kind, { name, mode, state, condition, shedding, incident, window, ...circuit }) {
-  if (!hasPath(name)) return "A URL cannot contain this name. Use the command line";
+function futility(kind, { mode, state, condition, shedding, incident, window, ...circuit }) {
   if (kind !== "open" && kind !== "close" && kind !== "reset") return undefined;
   if (mode) return `The mode "${MODES[mode.mode].toLowerCase()}" decides about calls. End it first`;
   if (kind === "open") return state === "open" && !circuit.expires_at ? "The circuit is open already, and plans no probe" : undefined;
@@ -87,7 +104,15 @@ function futility(kind, { name, mode, state, condition, shedding, incident, wind
 export function ActionButton({ action, children, ...attributes }) {
   const { begin, ...situation } = useContext(Actions);
   const title = obstacle(situation, action);
-  return html`<button disabled=${title !== undefined} title=${title} onClick=${() => begin(action)} ...${attributes}>${children}</button>`;
+  // A disabled button cannot have the focus. This one keeps it, also while its dialog is open.
+  const [hasFocus, setFocus] = useState(false);
+  const isBlocked = title !== undefined;
+  return html`
+    <button
+      disabled=${isBlocked && !hasFocus} aria-disabled=${isBlocked ? "true" : undefined} title=${title} onClick=${() => isBlocked || begin(action)}
+      onFocus=${() => setFocus(true)} onBlur=${() => setFocus(document.querySelector("dialog") !== null)} ...${attributes}
+    >${children}</button>
+  `;
 }
 
 /**

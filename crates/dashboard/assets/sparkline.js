@@ -16,6 +16,7 @@ const HEIGHT = 100;
 const LAYERS = [
   ["ignored", totalOf],
   ["succeeded", (period) => totalOf(period) - period.ignored],
+  ["slow", ({ failed, rejected, slow }) => failed + rejected + slow],
   ["rejected", ({ failed, rejected }) => failed + rejected],
   ["failed", ({ failed }) => failed],
 ];

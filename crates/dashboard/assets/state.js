@@ -173,7 +173,7 @@ export function meaning(circuit, now) {
   if (condition === "limited" && ramp) return `A rising share of the calls passes, and all of them from ${clock(ramp)} on.`;
   if (isSuspended(circuit)) return `${suspendedReplicas(circuit.incident)} are suspended, and reject their calls. Each one calls again when its own probe succeeds.`;
   if (circuit.incident?.rule === "wrong_requests") return "All calls pass, but the dependency answers each one as a wrong request. The first success ends the incident.";
-  if (circuit.condition_incomplete && condition === "healthy") return "All calls pass. Some may fail: the node follows too many other circuits to count them.";
+  if (circuit.condition_incomplete && condition === "healthy") return "The circuit is closed. It is not known whether calls fail: the node follows too many other circuits.";
   if (state === "closed") return condition === "failing" ? "The circuit is closed, but calls fail or are slow, or replicas are suspended." : "All calls pass.";
   if (state === "open") {
     if (!expires_at) return "The circuit is open, so no call passes. It stays open until somebody closes it.";

@@ -6,10 +6,7 @@ import { visible } from "./format.js";
 /** @typedef {import("./types.js").Client} Client */
 /** @typedef {import("./types.js").SuspectClient} SuspectClient */
 
-/** @typedef {{ from: number, to: number, client: SuspectClient }} Suspension In milliseconds. */
-
-/** A client probes between two pauses. If that takes at most so long, they are one suspension. */
-const PROBE_MS = 5_000;
+/** @typedef {{ from: number, to: number, lasts: boolean, client: SuspectClient }} Suspension In milliseconds. */
 
 /**
  * The clients that an event suspends.
@@ -18,12 +15,19 @@ const PROBE_MS = 5_000;
  * @returns {SuspectClient[]}
  */
 export function suspectsOf({ suspects = [], suspect_clients: stored = [] }, clients = []) {
-  return suspects.map((session) => {
-    const named = stored.find((each) => each.session === session && (each.host || each.service));
-    const known = clients.find(({ sessions }) => sessions.includes(session));
-    const client = named ?? { session, service: known?.service, host: known && (known.host || known.address) };
-    return known?.pid ? { ...client, pid: known.pid } : client;
-  });
+  return suspects.map((session) => named(stored.find((each) => each.session === session) ?? { session }, clients));
+}
+
+/**
+ * @param {SuspectClient} stored
+ * @param {Client[]} clients
+ * @returns {SuspectClient}
+ */
+function named(stored, clients) {
+  const { session } = stored;
+  const known = clients.find(({ sessions }) => sessions.includes(session));
+  const client = stored.host || stored.service ? stored : { session, service: known?.service, host: known && (known.host || known.address) };
+  return known?.pid ? { ...client, pid: known.pid } : client;
 }
 
 /**
@@ -36,40 +40,11 @@ export function suspectText({ session, service, host, pid }) {
 }
 
 /**
- * The suspensions that began up to a time, cut off there.
- * @param {CircuitEvent[]} events The oldest first.
- * @param {number} end
- * @param {Client[]} [clients]
+ * The suspensions that the node has recorded.
+ * @param {import("./types.js").CircuitHistory} history
+ * @param {Client[]} [clients] See `suspectsOf`.
  * @returns {Suspension[]}
  */
-export function suspensions(events, end, clients) {
-  /** @type {Suspension[]} */
-  const found = [];
-  /** The newest one of each session in this generation. @type {Map<string, Suspension>} */
-  const newest = new Map();
-  let generation = 0;
-  for (const event of events) {
-    const time = Date.parse(event.time);
-    if (!event.name || time > end) continue;
-    if (event.generation !== generation || event.mode || event.new_state !== "closed") {
-      for (const each of newest.values()) each.to = Math.min(each.to, time);
-      newest.clear();
-      generation = event.generation;
-    }
-    if (event.type !== "reporter_suspect") continue;
-    const to = Math.min(end, event.expires_at ? Date.parse(event.expires_at) : end);
-    const suspects = suspectsOf(event, clients);
-    for (const client of suspects.length > 0 ? suspects : [{ session: "" }]) {
-      const last = newest.get(client.session);
-      if (last && time - last.to <= PROBE_MS) {
-        last.to = to;
-        if (client.host) last.client = client;
-      } else {
-        const suspension = { from: time, to, client };
-        found.push(suspension);
-        newest.set(client.session, suspension);
-      }
-    }
-  }
-  return found;
+export function suspensionsIn({ suspensions = [] }, clients = []) {
+  return suspensions.map(({ client, from, to, lasts }) => ({ from: Date.parse(from), to: Date.parse(to), lasts, client: named(client, clients) }));
 }

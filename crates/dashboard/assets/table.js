@@ -14,15 +14,16 @@ import { html } from "./ui.js";
  * @param {string} label The name of the table, for screen readers.
  * @param {Column<T>[]} columns The first one names the row.
  * @param {T[]} rows
+ * @param {(row: T) => string | number} keyOf With it, the focus stays in its row when the order changes.
  */
-export function table(label, columns, rows) {
+export function table(label, columns, rows, keyOf) {
   const [[, title], ...others] = columns;
   return html`
     <table class="cards" aria-label=${label}>
       <thead><tr>${columns.map(([name]) => html`<th scope="col">${name}</th>`)}</tr></thead>
       <tbody>
         ${rows.map((row) => html`
-          <tr><th scope="row">${title(row)}</th>${others.map(([name, cell, kind]) => html`<td class=${kind ?? "figure"} data-label=${name}>${cell(row)}</td>`)}</tr>
+          <tr key=${keyOf(row)} data-key=${keyOf(row)}><th scope="row">${title(row)}</th>${others.map(([name, cell, kind]) => html`<td class=${kind ?? "figure"} data-label=${name}>${cell(row)}</td>`)}</tr>
         `)}
       </tbody>
     </table>

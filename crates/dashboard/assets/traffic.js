@@ -1,4 +1,4 @@
-// The recent calls of a circuit as figures, and since when they fail.
+// The recent calls of a circuit as figures.
 
 import { REPORT_DELAY_MS, distorted, stalledMs, stallsIn } from "./stalls.js";
 
@@ -13,8 +13,6 @@ import { REPORT_DELAY_MS, distorted, stalledMs, stallsIn } from "./stalls.js";
  * a stall. `lacksRates`: no other time has calls, so the rates are good only for shares.
  * @typedef {Omit<import("./types.js").CircuitTraffic, "series"> & { recent?: Calls,
  *   lacksRates?: boolean }} Traffic
- *
- * @typedef {{ time: number, isEarlier: boolean }} Start `isEarlier`: it began at `time` or before.
  *
  * @typedef Figures What the callers of a circuit get, as shares of the made and the rejected calls.
  * @property {number} unsuccessful The share that failed or was rejected.
@@ -34,8 +32,6 @@ const WINDOW_MS = 40_000;
 const FIGURES_MS = 30_000;
 /** After a longer stall, a node leaves the late reports out of its traffic. */
 const LONGEST_COUNTED_STALL_MS = 10_000;
-/** Failures with a longer time between them do not belong together. */
-const MAX_PAUSE_MS = 60_000;
 
 /**
  * The entries of a response, with times for their series.
@@ -49,8 +45,8 @@ export function trafficIn(list) {
     if (!series) return hasStall(list) ? { ...figures, lacksRates: true } : figures;
     const from = (Math.floor(to / step) - series.calls.length + 1) * step;
     const periods = series.calls.map((calls, i) => {
-      const [failed, ignored] = [series.failures[i], series.ignored?.[i] ?? 0];
-      return { from: from + i * step, succeeded: Math.max(0, calls - failed - ignored), ignored, slow: 0, failed, rejected: series.rejected[i] };
+      const [failed, ignored, slow] = [series.failures[i], series.ignored?.[i] ?? 0, series.slow?.[i] ?? 0];
+      return { from: from + i * step, succeeded: Math.max(0, calls - failed - ignored - slow), ignored, slow, failed, rejected: series.rejected[i] };
     });
     const stalls = stallsIn(list, from, to);
     const recent = { from, to, step, stalls, longestCountedStallMs: LONGEST_COUNTED_STALL_MS, periods: periods.filter((period) => totalOf(period) > 0) };
@@ -156,8 +152,7 @@ function currentFigures(circuit, traffic, now) {
   if (periods.length === 0) return whole;
   const sum = (/** @type {(period: Period) => number} */ count) => periods.reduce((total, period) => total + count(period), 0);
   const [all, rejected] = [sum(totalOf), sum(({ rejected }) => rejected)];
-  // The series has no slow calls.
-  const slow = (all - rejected) * traffic.slow_share;
+  const slow = sum((period) => period.slow);
   return { ...shares(all, sum(({ failed }) => failed), rejected, slow), since: after.length > 0 ? changed : undefined };
 }
 
@@ -192,22 +187,4 @@ export function shownRates(traffic, figures) {
   const { calls_per_second: made = 0, rejected_per_second: refused = 0 } = traffic ?? {};
   if (!figures) return { made, rejected: 0 };
   return { made: (made + refused) * (1 - figures.rejected), rejected: (made + refused) * figures.rejected };
-}
-
-/**
- * When the current failures began. A much lower share before them does not count: most
- * dependencies always fail a few calls.
- * @param {Calls} calls
- * @param {Traffic} traffic
- * @returns {Start | undefined}
- */
-export function failingSince({ from, to, step, periods, stalls }, traffic) {
-  const { unsuccessful, slow } = figuresOf(traffic);
-  const isBad = (/** @type {Period} */ period) => (period.slow + period.failed + period.rejected) / totalOf(period) > (unsuccessful + slow) / 4;
-  let time = to;
-  for (const period of periods.filter(isBad).reverse()) {
-    if (time - (period.from + step) - stalledMs(stalls, period.from + step, time) > MAX_PAUSE_MS) break;
-    time = period.from;
-  }
-  return time === to ? undefined : { time, isEarlier: time - from < MAX_PAUSE_MS };
 }

@@ -1,23 +1,26 @@
 // What is wrong with a circuit: since when, why, and for which replicas.
 
-import { circuitPath } from "./api.js";
+import { circuitPath, hasPath, request, sleep } from "./api.js";
+import { InDoubt } from "./doubt.js";
 import { TimeLink } from "./events.js";
-import { Missing, Period, Services, callColumns, hostName, isComplete, serviceLink, worstFirst } from "./fleet.js";
+import { Missing, Period, Services, callColumns, clientKey, hostName, isComplete, serviceLink, worstFirst } from "./fleet.js";
 import { ago, clock, counted, number, percent, rate, roughly } from "./format.js";
-import { usePolled } from "./poll.js";
+import { keyOf } from "./model.js";
+import { useRead } from "./poll.js";
 import { incidentCause, recentIncident, ruleFigures, unrecovered } from "./state.js";
 import { table } from "./table.js";
-import { callsIn, changedAt, failingSince, hasStall, shownFigures, shownRates } from "./traffic.js";
-import { html, unbroken, useEffect, useState } from "./ui.js";
+import { changedAt, hasStall, shownFigures, shownRates } from "./traffic.js";
+import { html, unbroken, useContext, useEffect, useState } from "./ui.js";
 
-/** @typedef {import("./traffic.js").Start} Start */
 /** @typedef {import("./traffic.js").Traffic} Traffic */
 /** @typedef {import("./types.js").CallerList} CallerList */
 /** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {import("./types.js").Incident} Incident */
 /** @typedef {import("./types.js").TrafficList} TrafficList */
 
-const MINUTE_MS = 60_000;
+/** @typedef {{ time: number, isEarlier: boolean }} Start `isEarlier`: it began at `time` or before. */
+
+const START_INTERVAL_MS = 10_000;
 const DAY_MS = 86_400_000;
 /** A row that scrolls by in this time reads no history. */
 const SETTLE_MS = 500;
@@ -28,27 +31,39 @@ const COMPARED = "The time before the limit includes healthy seconds. It does no
 /**
  * When the incident of a circuit began, or else its current failures.
  * @param {Circuit} circuit
- * @param {Traffic} [failing] The traffic, if the circuit is closed and failing.
  * @returns {Start | undefined}
  */
-export function useStart({ name, incident }, failing) {
-  const recent = failing?.recent && failingSince(failing.recent, failing);
-  // The traffic is more exact, and the history goes further back: also beyond a restart of the node.
-  const isExact = recent && !recent.isEarlier && recent.time > (failing?.recent?.periods[0].from ?? Infinity);
-  const needsHistory = failing !== undefined && !incident && !isExact;
-  const [isSettled, setSettled] = useState(false);
-  useEffect(() => {
-    if (!needsHistory) return undefined;
-    const timer = setTimeout(() => setSettled(true), SETTLE_MS);
-    return () => clearTimeout(timer);
-  }, [needsHistory]);
-  const path = () => circuitPath(name, "history", { since_ms: DAY_MS, step_ms: MINUTE_MS, max_events: 1 });
-  /** @type {{ data?: import("./types.js").CircuitHistory }} */
-  const { data: history } = usePolled(needsHistory && isSettled ? path : null, MINUTE_MS);
-  if (incident) return { time: Date.parse(incident.started_at), isEarlier: false };
-  const earlier = failing && history && failingSince(callsIn(history), failing);
-  if (!earlier) return recent;
-  return !recent || earlier.time + MINUTE_MS <= recent.time ? earlier : { ...recent, isEarlier: false };
+export function useStart({ name, incident, condition, generation }) {
+  const isFailing = condition === "failing" && !incident && hasPath(name);
+  const settled = useSettled();
+  const read = async (/** @type {Start | undefined} */ last) => {
+    if (!last) await settled();
+    /** @type {import("./types.js").CircuitHistory} */
+    const history = await request("GET", circuitPath(name, "history", { since_ms: DAY_MS, step_ms: DAY_MS, max_events: 1 }));
+    return history.failing_since ? { time: Date.parse(history.failing_since), isEarlier: history.failing_earlier ?? false } : undefined;
+  };
+  /** @type {{ data?: Start }} */
+  const { data: start } = useRead(isFailing ? `${keyOf(name)} ${generation}` : "", read, START_INTERVAL_MS);
+  return incident ? { time: Date.parse(incident.started_at), isEarlier: false } : start;
+}
+
+/** A function that waits a moment, and fails if the component is gone by then. */
+function useSettled() {
+  const [gone] = useState(() => new AbortController());
+  useEffect(() => () => gone.abort(), []);
+  return async () => {
+    await sleep(SETTLE_MS);
+    gone.signal.throwIfAborted();
+  };
+}
+
+/**
+ * Why the calls of a circuit fail or are stopped. The note of an operator is no cause of failures.
+ * @param {Circuit} circuit
+ * @param {Traffic} [traffic]
+ */
+export function causeOf({ incident }, traffic) {
+  return incident?.reason ?? (incident?.rule === "manual" ? undefined : traffic?.last_cause);
 }
 
 /**
@@ -59,20 +74,22 @@ export function useStart({ name, incident }, failing) {
  *   entry of `answer`.
  */
 export function Trouble({ circuit, traffic, answer, isFailing, start, callers, now }) {
-  const { incident, last_reason: lastReason } = circuit;
+  const { incident } = circuit;
+  const doubt = useContext(InDoubt);
+  const cause = causeOf(circuit, traffic);
   const hasTrouble = incident !== undefined || isFailing;
   const since = start && `${clock(start.time)}${start.isEarlier ? " or earlier" : ""} (${roughly(now - start.time)})`;
-  const ended = recentIncident(circuit, now);
+  const ended = !doubt && recentIncident(circuit, now);
   /** @type {[string, unknown][]} */
   const rows = [
     [incident ? "Incident since" : "Failing since", since],
-    ["Why", hasTrouble && (incident ? why(incident) : lastReason && html`<bdi>${lastReason}</bdi>`)],
+    ["Why", hasTrouble && (incident ? why(incident) : cause && html`<bdi>${cause}</bdi>`)],
     ...aroundLimit(incident),
     ["What is compared", incident?.before_limit && COMPARED],
     ["Failures from", hasTrouble && callers && callers.failing.length > 0 && hosts(callers)],
     ["So far", incident && losses(incident)],
-    ["Traffic", trafficText(circuit, traffic, answer, now)],
-    ["Wrong requests", traffic?.wrong_requests && `${percent(traffic.wrong_requests / traffic.failures)} of the failures. The dependency has answered them`],
+    ["Traffic", doubt ? "Not known" : trafficText(circuit, traffic, answer, now)],
+    ["Wrong requests", !doubt && traffic?.wrong_requests && `${percent(traffic.wrong_requests / traffic.failures)} of the failures. The dependency has answered them`],
     ["Last incident", ended && html`${unbroken(`Ended ${ago(now - ended.endedAt)}, after ${roughly(ended.lastedMs)}. ${losses(ended.incident)}.`)} Cause: ${explained(ended.incident)}`],
   ];
   return html`
@@ -165,7 +182,7 @@ export function Callers({ circuit, start, callers, problem }) {
           ...callColumns(callers.header),
           ["Last failure", ({ last_failure_at: at }) => at && ago(now - Date.parse(at))],
           ["Reason", ({ last_reason: reason }) => reason && html`<bdi>${reason}</bdi>`, "text"],
-        ], worstFirst(callers.failing))}
+        ], worstFirst(callers.failing), clientKey)}
         ${callers.total_failing > callers.failing.length && html`<p class="note">These are ${number(callers.failing.length)} of ${number(callers.total_failing)}.</p>`}
         ${callers.failing.some(({ suspect }) => suspect) && html`<p class="note">A suspended replica rejects its calls, because other replicas succeed or too few of them fail. It calls again when its own probe succeeds.</p>`}
       </section>
@@ -209,7 +226,7 @@ export function Incidents({ name, incidents }) {
         ["Why", explained, "text"],
         ["Failed", ({ failures }) => number(failures)],
         ["Rejected", ({ rejected }) => number(rejected)],
-      ], incidents)}
+      ], incidents, ({ id }) => id)}
     </section>
   `;
 }

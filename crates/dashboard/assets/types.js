@@ -103,7 +103,7 @@
  * @property {State | "unspecified"} new_state
  * @property {number} failure_count
  * @property {string} cause
- * @property {{ before?: Policy, after?: Policy }} [policy_change] Only the changed options.
+ * @property {import("./policy.js").Change} [policy_change] Only the changed options.
  * @property {{ layer: string, owner: string, removed: boolean, change: object }} [layer_change]
  * @property {string} [reason]
  * @property {number} generation
@@ -132,6 +132,9 @@
  *
  * @typedef {{ from: string, to: string }} HistoryGap
  *
+ * @typedef {{ client: SuspectClient, from: string, to: string, lasts: boolean }} RecordedSuspension Its
+ *   times can be outside the range of its history.
+ *
  * @typedef CircuitHistory
  * @property {string} from
  * @property {string} to
@@ -142,6 +145,9 @@
  * @property {number} events_left_out
  * @property {HistoryGap[]} gaps What no node has.
  * @property {HistoryGap[]} [stalls] The times in which the cluster took no reports.
+ * @property {RecordedSuspension[]} [suspensions]
+ * @property {string} [failing_since] When the current failures began.
+ * @property {boolean} [failing_earlier] They can have begun before `failing_since`.
  *
  * @typedef {{ verdict: "opens" | "may_open" | "stays_closed", time: string, expires_at?: string,
  *   cause: string, rule?: DecidingRule, recorded: boolean, until?: string }} TriedOpening
@@ -155,7 +161,10 @@
  * @typedef {{ scope?: string, identifier?: string, metadata?: Record<string, string>, states?: State[],
  *   modes?: Mode[] }} Selector
  *
- * @typedef {{ cluster_time: string }} Header
+ * @typedef {{ cluster_time: string, stale?: boolean, known_at?: string }} Header With `stale` or
+ *   `known_at`, the node does not know the present.
+ *
+ * @typedef {"current" | "stalled" | "cut_off" | "no_majority"} Contact That of a node with the others.
  *
  * @typedef CircuitTraffic The figures are those of the last 30 seconds.
  * @property {CircuitName} name
@@ -165,8 +174,9 @@
  * @property {number} rejected_per_second
  * @property {number} calls
  * @property {number} failures
- * @property {{ calls: number[], failures: number[], rejected: number[], ignored?: number[] }} [series]
- *   The oldest first.
+ * @property {{ calls: number[], failures: number[], rejected: number[], ignored?: number[],
+ *   slow?: number[] }} [series] The oldest first.
+ * @property {string} [last_cause] The reason of the last failed call.
  * @property {number} [wrong_requests] The part of `failures` that were wrong requests.
  * @property {number} [stopped_clients]
  * @property {number} [success_ms] The mean time of the last successes of an adaptive circuit.
@@ -224,6 +234,8 @@
  * @property {boolean} voter
  * @property {NodeStatus} [status]
  * @property {string} [problem]
+ *
+ * @typedef {{ nodes: ClusterNode[], contact: Contact }} NodeList
  */
 
 export {};

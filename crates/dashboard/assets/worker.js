@@ -12,7 +12,7 @@
 import { problemOf, readCircuit, request, RequestError, send, sleep } from "./api.js";
 import { readEvents } from "./event-stream.js";
 import { keyOf, Model } from "./model.js";
-import { isOnlyStalled, problemsOf } from "./problems.js";
+import { problemsOf } from "./problems.js";
 import { RecentEvents } from "./recent-events.js";
 import { readSession, UNNAMED } from "./session.js";
 import { REMEMBERED_MS } from "./state.js";
@@ -41,7 +41,9 @@ import { TRAFFIC_INTERVAL_MS, hasStall, trafficIn } from "./traffic.js";
  * @property {string} [problem] Why there is no connection.
  * @property {boolean} [needsToken] The user has to sign in.
  * @property {boolean} hasQuorum Whether the node is in contact with a majority.
- * @property {boolean} [isOnlyStalled] A majority answers, but the cluster is stalled.
+ * @property {boolean} [isStale] The last answer of the node was not about the present.
+ * @property {number} [knownAt] The last cluster time at which the conditions were known to hold.
+ * @property {import("./types.js").Contact} [contact] Absent: the node has not answered.
  * @property {number} clockOffset Cluster time minus the time of this machine, in milliseconds.
  * @property {{ name: string, nodeId: number, others: string[], warnings: string[] }} [cluster] `others` are the addresses
  *   of the other nodes.
@@ -122,6 +124,9 @@ let problems = [];
 /** Cluster time, in milliseconds. */
 const clusterTime = () => Date.now() + connection.clockOffset;
 
+/** Whether the model has the present. */
+const isCurrent = () => connection.status === "live" && connection.hasQuorum && !connection.isStale;
+
 /** A tab of the browser. */
 class Tab {
   /** @type {Request} */
@@ -130,6 +135,8 @@ class Tab {
   #frozen = null;
   /** What the title of the tab was last made of. */
   #title = "";
+  /** Whether the tab has been told that its content is still to come. */
+  #isWaiting = false;
 
   /** @param {MessagePort} port */
   constructor(port) {
@@ -149,9 +156,7 @@ class Tab {
   #receive(request) {
     if (request.closed) tabs.delete(this);
     else tabs.add(this);
-    if (request.paused !== this.#request.paused) {
-      this.#frozen = request.paused ? { model: model.copy(), scopes, now: clusterTime() } : null;
-    }
+    if (request.paused !== this.#request.paused) this.#frozen = null;
     this.#request = request;
     follow();
     followConditions();
@@ -168,13 +173,15 @@ class Tab {
   update(isRequested) {
     const { view, names, visible, paused } = this.#request;
     const { counts } = model;
-    const title = `${Object.values({ ...counts, healthy: 0 })} ${problems.length} ${connection.status}`;
+    // There is nothing to keep until the circuits have arrived.
+    if (paused && clusterId !== "") this.#frozen ??= { model: model.copy(), scopes, now: clusterTime() };
+    const title = `${Object.values({ ...counts, healthy: 0 })} ${problems.length} ${connection.status} ${isCurrent()}`;
     // Of a hidden tab, people see only the title.
     if (!tabs.has(this) || (!visible && title === this.#title)) return;
     this.#title = title;
     /** @type {Update} */
     const update = { connection, counts, problems };
-    if (!visible || (paused && !isRequested)) {
+    if (!visible || (paused && !isRequested && !this.#isWaiting)) {
       this.port.postMessage(update);
       return;
     }
@@ -209,6 +216,7 @@ class Tab {
         isLoading: connection.status === "connecting" || (details?.isLoading ?? false),
       };
     }
+    this.#isWaiting = clusterId === "" || (update.circuit?.isLoading ?? false);
     this.port.postMessage(update);
   }
 }
@@ -334,7 +342,10 @@ async function follow() {
     if (needsToken && clusterId !== "") endWorker();
     if (needsToken) setConnection({ status: "lost", problem, needsToken });
     // A node also ends streams that can continue at once. The connection is lost if that fails.
-    if (retryMs > 0) setConnection({ status: "lost", problem });
+    if (retryMs > 0) {
+      // Without an answer, what the node has said about the others is outdated, too.
+      setConnection({ status: "lost", problem, ...(problem === undefined && { contact: undefined }) });
+    }
     await sleep(Math.max(retryMs, 50));
     retryMs = Math.min(Math.max(2 * retryMs, 250), MAX_RETRY_MS);
   }
@@ -394,9 +405,8 @@ async function watch(onSynced) {
           followProblems();
           onSynced();
         } else if (event.type === "progress") {
-          // The problems say whether the cluster is stalled, or this node is cut off.
-          if (event.data.progress.has_quorum !== connection.hasQuorum) readProblems().catch(() => {});
-          setConnection({ hasQuorum: event.data.progress.has_quorum, ...clock(event.data.progress.time) });
+          const { has_quorum: hasQuorum, time } = event.data.progress;
+          setConnection({ hasQuorum, ...clock(time), ...(hasQuorum && !connection.isStale && { knownAt: Date.parse(time) }) });
         } else if (event.type === "message") {
           apply(event.data.event);
         }
@@ -422,6 +432,10 @@ async function resume(id) {
     }
   }
   clusterId = id;
+  await readCluster();
+}
+
+async function readCluster() {
   const status = await request("GET", "/v1/cluster").catch(() => undefined);
   if (!status) return;
   const nodeId = status.header.node_id;
@@ -437,6 +451,15 @@ async function resume(id) {
  */
 function clock(time) {
   return { clockOffset: Date.parse(time) - Date.now() };
+}
+
+/**
+ * Notes of which time an answer is.
+ * @param {import("./types.js").Header} header
+ */
+function noteHeader({ stale, known_at: knownAt, cluster_time: now }) {
+  const time = knownAt ?? (stale ? undefined : now);
+  setConnection({ isStale: Boolean(stale || knownAt), ...(time && { knownAt: Date.parse(time) }) });
 }
 
 /** @param {CircuitEvent} event */
@@ -457,36 +480,41 @@ function apply(event) {
 
 /**
  * A function that begins to read something again and again, unless it is doing so. No event
- * announces such things. The reading ends with the last tab or with the connection.
+ * announces such things. The reading ends with the last tab.
  * @param {() => Promise<void>} read
- * @param {number} intervalMs The pause while a tab is visible.
+ * @param {() => boolean} isPossible The reading also ends when this does not hold.
+ * @param {() => boolean} isUrgent Otherwise the pauses are long.
  */
-function repeated(read, intervalMs) {
+function repeated(read, isPossible, isUrgent) {
   let isRunning = false;
   return async () => {
     if (isRunning) return;
     isRunning = true;
     let readAt = -Infinity;
-    while (tabs.size > 0 && connection.status === "live") {
-      if (isWatched() || performance.now() - readAt >= SLOW_INTERVAL_MS) {
+    while (tabs.size > 0 && isPossible()) {
+      if (isUrgent() || performance.now() - readAt >= SLOW_INTERVAL_MS) {
         readAt = performance.now();
         // The stream of events shows whether the node is gone.
         await read().catch(() => {});
       }
-      await sleep(intervalMs);
+      await sleep(TRAFFIC_INTERVAL_MS);
     }
     isRunning = false;
   };
 }
 
-const followConditions = repeated(readConditions, TRAFFIC_INTERVAL_MS);
-const followTraffic = repeated(readTraffic, TRAFFIC_INTERVAL_MS);
-const followProblems = repeated(readProblems, SLOW_INTERVAL_MS);
+const isLive = () => connection.status === "live";
+const followConditions = repeated(readConditions, isLive, isWatched);
+const followTraffic = repeated(readTraffic, isLive, isWatched);
+// A node that has started without a majority has no stream, and only this says why.
+const followProblems = repeated(readProblems, () => !connection.needsToken, () => isWatched() && (!isCurrent() || connection.contact !== "current"));
 
 async function readConditions() {
   const asked = model;
   let page = await request("GET", UNHEALTHY);
   const { circuits, header } = page;
+  noteHeader(header);
+  if (header.stale && !header.known_at) return;
   while (page.next_page_token) {
     // Thousands of failing circuits must not keep the node busy.
     if (page.circuits.length > MAX_REFRESHES) await sleep(TRAFFIC_INTERVAL_MS);
@@ -498,9 +526,11 @@ async function readConditions() {
 }
 
 async function readProblems() {
-  const { nodes } = await request("GET", "/v1/nodes");
-  problems = problemsOf(nodes);
-  setConnection({ isOnlyStalled: isOnlyStalled(nodes) });
+  /** @type {import("./types.js").NodeList | undefined} */
+  const list = await request("GET", "/v1/nodes").catch(() => undefined);
+  if (list) problems = problemsOf(list.nodes);
+  setConnection({ contact: list?.contact });
+  if (list && !connection.cluster) await readCluster();
 }
 
 /** Reads the incidents that have ended before the stream began. */
