@@ -7,7 +7,7 @@ import { ago, clock, visible } from "./format.js";
 import { useParameter, useSwitch } from "./parameters.js";
 import { eventChangeText } from "./policy.js";
 import { useRead } from "./poll.js";
-import { rightsText } from "./rights.js";
+import { rightsText } from "./scopes.js";
 import { happened } from "./state.js";
 import { html, useContext } from "./ui.js";
 

@@ -4,7 +4,6 @@
 // that does nothing to the calls.
 
 import { hasPath } from "./api.js";
-import { visible } from "./format.js";
 import { MODES } from "./state.js";
 import { createContext, html, useContext, useState } from "./ui.js";
 
@@ -29,15 +28,6 @@ const LOWER_ROLES = { try: "observe", register: "report" };
 export const Actions = createContext(/** @type {Situation & { begin: (action: Action) => void }} */ ({ begin() {} }));
 
 /**
- * The role and the scopes: `operate for shop`.
- * @param {Token} token
- */
-export function rightsText({ role, scopes }) {
-  const names = scopes.map((scope) => (scope === "" ? "no scope" : visible(scope)));
-  return names.length > 0 ? `${role} for ${names.join(", ")}` : role;
-}
-
-/**
  * Why an action cannot work. `undefined`: it can.
  * @param {Situation} situation
  * @param {Action} action
@@ -47,20 +37,6 @@ export function obstacle({ token, cutOff, isOutdated }, action) {
   if (general || !("circuit" in action)) return general;
   if (!hasPath(action.circuit.name)) return "A URL cannot contain this name. Use the command line";
   return isOutdated ? undefined : futility(action.kind, action.circuit);
-}
-
-/**
- * Whether a token may see a circuit. Each of its scopes is a name, or a prefix with `*`.
- * @param {Token | undefined} token
- * @param {import("./types.js").CircuitName} name
- */
-export function maySee(token, { scope = "" }) {
-  const matches = (/** @type {string} */ pattern) => {
-    const [, written, wildcard] = /^((?:\\.|[^*])*)(\*?)/s.exec(pattern) ?? [];
-    const text = written.replace(/\\(.)/gs, "$1");
-    return wildcard ? scope !== "" && scope.startsWith(text) : scope === text;
-  };
-  return !token || token.scopes.length === 0 || token.scopes.some(matches);
 }
 
 /**

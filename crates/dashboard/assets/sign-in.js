@@ -1,7 +1,7 @@
 // What people see of their session: the form to sign in, and who is signed in.
 
 import { request } from "./api.js";
-import { rightsText } from "./rights.js";
+import { rightsText } from "./scopes.js";
 import { signIn } from "./session.js";
 import { html, useEffect, useState } from "./ui.js";
 import { ROOT } from "./urls.js";

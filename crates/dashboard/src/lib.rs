@@ -59,6 +59,7 @@ const FILES: &[(&str, &str)] = files!(
     "recent-events.js"
     "refusals.js"
     "rights.js"
+    "scopes.js"
     "session.js"
     "sign-in.js"
     "sparkline.js"
