@@ -9,6 +9,8 @@
 //!                   [history]: all days, damage, limits
 //!                                            |
 //!                   [timeline]: one circuit, with gaps -> [trial]: another policy
+//!                                            |
+//!                   [calls] and [suspensions]: the figures that people see
 //! ```
 //!
 //! # Invariants
@@ -25,6 +27,7 @@
 
 mod audit;
 mod audit_files;
+mod calls;
 mod day_index;
 mod day_store;
 mod history;
@@ -36,11 +39,13 @@ mod records;
 mod sled_store;
 mod slices;
 mod store;
+mod suspensions;
 mod time;
 mod timeline;
 pub mod trial;
 
 pub use audit::{AuditPage, AuditQuery, IncidentFilter};
+pub use calls::{FailingSince, TENTH_MS};
 pub use history::{Copying, Counters, History, Import, Part, StoredHistory, Usage};
 pub use minute::{CircuitMinute, CircuitRecord, MinuteRecord, circuit_key, circuit_name};
 pub use outcomes::{LateOutcomes, Outcomes};
@@ -48,5 +53,6 @@ pub use recorder::Recorder;
 pub use records::{CircuitRecords, MinuteHeader};
 pub use slices::Slices;
 pub use store::StoreError;
+pub use suspensions::Suspension;
 pub use time::{Day, MINUTE_MS, minute_of, start_of};
 pub use timeline::{Gap, Timeline};

@@ -71,6 +71,17 @@ impl Timeline {
             gaps: stored.with_lost_times(gaps(stored, (from, to), newest), (from, to)),
         }
     }
+
+    /// Leaves what belongs to a part of the period.
+    pub fn cut(&mut self, from: ClusterTime, to: ClusterTime) {
+        let minutes = minute_of(from)..=minute_of(to);
+        self.minutes.retain(|(minute, _)| minutes.contains(minute));
+        self.events.retain(|event| (from..=to).contains(&time_of(event)));
+        self.gaps.retain_mut(|gap| {
+            (gap.from, gap.to) = (gap.from.max(from), gap.to.min(to));
+            gap.from < gap.to
+        });
+    }
 }
 
 impl StoredHistory {

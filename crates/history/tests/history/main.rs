@@ -5,6 +5,7 @@
 mod audit;
 mod cluster;
 mod days;
+mod figures;
 #[allow(unreachable_pub, reason = "it is public in the harness")]
 #[path = "../../../../tests/harness/src/size.rs"]
 mod size;

@@ -150,6 +150,7 @@ impl Api {
         Some(v1::ResponseHeader {
             cluster_time: Some(convert::timestamp(self.replica.now())),
             stale: (!self.replica.is_current()).then_some(true),
+            known_at: self.monitor.last_known_at().map(convert::timestamp),
             ..self.report_header(revision)
         })
     }
@@ -163,6 +164,7 @@ impl Api {
             revision,
             cluster_time: None,
             stale: None,
+            known_at: None,
         }
     }
 

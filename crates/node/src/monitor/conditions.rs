@@ -2,6 +2,9 @@
 //!
 //! The recent calls are the current totals less those at their [`Start`]. So a condition includes
 //! the newest report, and a reader needs no lock of the [traffic](super::traffic).
+//!
+//! Calls do not become old while the cluster takes no reports. Otherwise each circuit would turn
+//! healthy 30 seconds after the loss of the majority.
 
 use std::collections::HashMap;
 
@@ -55,6 +58,7 @@ impl Troubled {
 impl Conditions {
     /// Their successor, or `None` if no start has changed. Blocks for some milliseconds.
     pub(super) fn renewed(&self, traffic: &Traffic, now: ClusterTime) -> Option<Self> {
+        let now = traffic.known_until(now);
         let version = traffic.starts_version(now);
         (version != self.version).then(|| Self {
             starts: (traffic.starts(now).map(|(name, start)| (name.clone(), start))).collect(),
@@ -91,8 +95,10 @@ impl Conditions {
 
     /// The condition of a circuit.
     pub(crate) fn of(&self, circuit: CircuitHealth<'_>, now: ClusterTime) -> Condition {
+        let now = self.version.blindness.known_until(now);
         let recent = self.recent_calls(circuit, now);
-        let is_recent = |at: ClusterTime| at > circuit.changed_at() && at.ms_until(now) < RECENT_MS;
+        let recent_ms = RECENT_MS + self.version.blindness.stalled_ms;
+        let is_recent = |at: ClusterTime| at > circuit.changed_at() && at.ms_until(now) < recent_ms;
         // The counts can lack a failure that came before the first sample, or early in a phase.
         // Without room for the circuit, that failure can be one among any number of calls.
         let is_uncounted = !self.is_incomplete()
@@ -107,6 +113,7 @@ impl Conditions {
 
     /// The share of its recent calls that clients have admitted during a shedding or a ramp.
     pub(crate) fn admitted_share(&self, circuit: CircuitHealth<'_>, now: ClusterTime) -> Option<f64> {
+        let now = self.version.blindness.known_until(now);
         let [calls, _, _, rejected, ..] = self.recent_calls(circuit, now);
         let rejects = match circuit.condition(now, false) {
             Condition::Down => circuit.shedding().is_some(),

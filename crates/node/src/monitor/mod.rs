@@ -25,6 +25,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::MissedTickBehavior;
 
+use brama_core::ClusterTime;
 use brama_raft::Replica;
 
 pub(crate) use self::clients::{ClientQuery, Clients};
@@ -48,6 +49,8 @@ pub(crate) struct Monitor {
     /// Locked only to copy or replace the pointer.
     conditions: Arc<Mutex<Arc<Conditions>>>,
     incident_log: Arc<Mutex<IncidentLog>>,
+    /// The time of the state at the last tick. `None`: the node has not recovered one.
+    state_time: Arc<Mutex<Option<ClusterTime>>>,
 }
 
 impl Monitor {
@@ -58,7 +61,31 @@ impl Monitor {
             traffic: Arc::default(),
             conditions: Arc::default(),
             incident_log: Arc::default(),
+            state_time: Arc::default(),
         }
+    }
+
+    /// The time of the state, if the node has one and does not know the present. It takes no lock
+    /// of the state machine.
+    pub(crate) fn last_known_at(&self) -> Option<ClusterTime> {
+        (!self.replica.has_quorum()).then(|| *self.state_time.lock())?
+    }
+
+    /// The present, or [`Monitor::last_known_at`].
+    pub(crate) fn known_until(&self) -> ClusterTime {
+        self.last_known_at().unwrap_or_else(|| self.replica.now())
+    }
+
+    fn note_state_time(&self) {
+        if !self.replica.is_recovered() {
+            return;
+        }
+        let (time, circuits) = (self.replica).read(|machine| (machine.time(), machine.circuit_count()));
+        // Only a cluster with circuits writes an entry each second.
+        let is_idle = circuits == 0 && self.replica.has_quorum();
+        let time = if is_idle { self.replica.now() } else { time };
+        let mut noted = self.state_time.lock();
+        *noted = Some(time).max(*noted);
     }
 
     /// What finds the conditions of circuits. Does not block.
@@ -81,6 +108,7 @@ impl Monitor {
             ticks.tick().await;
             let monitor = self.clone();
             let work = tokio::task::spawn_blocking(move || {
+                monitor.note_state_time();
                 // This keeps the old ones, so that they are not freed under the lock.
                 let old = monitor.conditions();
                 if let Some(new) = monitor.with_traffic(|traffic| old.renewed(traffic, monitor.replica.now()))

@@ -4,6 +4,7 @@
 //! cost of a sample is bounded at any rate of reports, and all nodes get the same figures.
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use brama_core::event::{Event, EventKind};
@@ -37,8 +38,10 @@ pub(crate) struct Traffic {
     circuits: HashMap<CircuitName, Series>,
     /// The revision of the last sample.
     revision: u64,
-    /// Not in cluster time, which jumps from 0 when a new cluster has its first entry.
-    lost_quorum_at: Option<Instant>,
+    /// The last sample with a quorum. Not in cluster time, which jumps from 0 when a new cluster has
+    /// its first entry.
+    had_quorum_at: Option<Instant>,
+    blindness: Blindness,
     /// The time of the last sample with a quorum.
     in_touch_at: Option<ClusterTime>,
     /// See [`Traffic::cut_off`].
@@ -47,6 +50,41 @@ pub(crate) struct Traffic {
     full_in: Option<u64>,
     /// Rises when a [`Start`] is added, or changes for another reason than a new step.
     start_changes: u64,
+}
+
+/// The recent times of which the node has no reports.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Blindness {
+    /// The time of the state, while no newer one is known.
+    since: Option<ClusterTime>,
+    /// The length of the stalls that interrupt the last [`RECENT_MS`] of reports.
+    pub(super) stalled_ms: u64,
+}
+
+impl Blindness {
+    fn of(machine: &Machine, has_quorum: bool, now: ClusterTime) -> Self {
+        let is_blind = !has_quorum || machine.resumption(now, false).is_some();
+        let since = is_blind.then(|| machine.time());
+        let now = since.unwrap_or(now);
+        let stalls: Vec<_> = machine.stalls().iter().collect();
+        let stalled_ms = stalls.iter().rev().fold(0, |ms, stall| {
+            let is_recent = stall.end.ms_until(now) < RECENT_MS + ms;
+            ms + u64::from(is_recent) * stall.start.ms_until(stall.end.min(now))
+        });
+        Self { since, stalled_ms }
+    }
+
+    pub(super) fn known_until(self, now: ClusterTime) -> ClusterTime {
+        self.since.unwrap_or(now)
+    }
+
+    /// `now`, less the stalls.
+    fn without_stalls(self, now: ClusterTime) -> ClusterTime {
+        ClusterTime::from_micros(
+            now.as_micros()
+                .saturating_sub(self.stalled_ms.saturating_mul(1000)),
+        )
+    }
 }
 
 struct Series {
@@ -60,6 +98,8 @@ struct Series {
     phase: Phase,
     /// When the calls of the current phase began to count, and the totals then.
     phase_start: Option<(ClusterTime, Counts)>,
+    /// The reason of the last failure.
+    cause: Option<Arc<str>>,
 }
 
 /// Calls, the failed and the slow ones among them, rejected calls, the ignored ones among the
@@ -104,6 +144,7 @@ pub(super) struct StartsVersion {
     changes: u64,
     /// Whether circuits with calls are missing.
     pub(super) is_incomplete: bool,
+    pub(super) blindness: Blindness,
 }
 
 pub(super) fn totals_of(circuit: CircuitHealth<'_>) -> Counts {
@@ -142,6 +183,17 @@ fn counts_of(event: &Event) -> Counts {
     ]
 }
 
+fn note_cause(causes: &mut HashMap<CircuitName, Option<Arc<str>>>, event: &Event) {
+    let Some(name) = event.name.as_ref().filter(|_| event.kind == EventKind::Failure) else {
+        return;
+    };
+    // Most failures are not the first of their circuit, and need no copy of its name.
+    match causes.get_mut(name) {
+        Some(cause) => cause.clone_from(&event.reason),
+        None => drop(causes.insert(name.clone(), event.reason.clone())),
+    }
+}
+
 fn plus(a: Counts, b: Counts) -> Counts {
     std::array::from_fn(|i| a[i].saturating_add(b[i]))
 }
@@ -157,16 +209,19 @@ fn step_of(time: ClusterTime) -> u64 {
 impl Traffic {
     /// Adds the calls since the last sample to the current step.
     pub(super) fn sample(&mut self, replica: &Replica) {
-        if !replica.is_recovered() {
+        let has_quorum = replica.has_quorum();
+        // A node that starts applies the calls of the time in which it was away.
+        if !replica.is_recovered() || (!has_quorum && self.had_quorum_at.is_none()) {
             return;
         }
         let (now, revision) = (replica.now(), replica.read(Machine::revision));
-        let is_late = self.lost_quorum_at.is_some_and(|at| at.elapsed() > MAX_OUTAGE);
-        self.lost_quorum_at =
-            (!replica.has_quorum()).then(|| self.lost_quorum_at.unwrap_or_else(Instant::now));
-        if replica.has_quorum() {
+        let is_late = self.had_quorum_at.is_some_and(|at| at.elapsed() > MAX_OUTAGE);
+        if has_quorum {
+            self.had_quorum_at = Some(Instant::now());
             self.follow_quorum(now);
         }
+        self.blindness = replica.read(|machine| Blindness::of(machine, has_quorum, now));
+        let now = self.known_until(now);
         // At the start, the event log can have reports of the last moments.
         let last = std::mem::replace(&mut self.revision, revision);
         if last != revision {
@@ -187,9 +242,19 @@ impl Traffic {
                 });
             }
         }
-        let oldest = step_of(now).saturating_sub(STEPS - 1);
+        let oldest = step_of(self.blindness.without_stalls(now)).saturating_sub(STEPS - 1);
         self.circuits.retain(|_, series| series.keep_from(oldest));
         self.full_in.take_if(|step| *step < oldest);
+    }
+
+    /// `now`, or the time of the state if the last sample has found no newer one.
+    pub(crate) fn known_until(&self, now: ClusterTime) -> ClusterTime {
+        self.blindness.known_until(now)
+    }
+
+    /// The reason of the last failure of a circuit, if it had one.
+    pub(crate) fn last_cause(&self, name: &CircuitName) -> Option<&str> {
+        self.circuits.get(name)?.cause.as_deref()
     }
 
     /// Notes a sample with a quorum, and the time before it that had none.
@@ -209,22 +274,20 @@ impl Traffic {
         self.cut_off.iter().cloned()
     }
 
-    /// Begins to follow the circuits that have reports after `revisions.start`.
+    /// Begins to follow the circuits that have reports after `revisions.start`, and notes causes.
     fn discover(&mut self, replica: &Replica, revisions: std::ops::Range<u64>, now: ClusterTime) {
         let mut found: HashMap<CircuitName, (FirstReport, Counts)> = HashMap::new();
+        let mut causes: HashMap<CircuitName, Option<Arc<str>>> = HashMap::new();
         for after in revisions.clone().step_by(CHUNK) {
             let end = revisions.end.min(after + CHUNK as u64);
             replica.read(|machine| {
                 let events = machine
                     .kept_events_after(after)
                     .take_while(|event| event.revision <= end);
-                let is_new = |event: &&Event| event.is_report() && event.time.ms_until(now) < 2 * STEP_MS;
-                for event in events.filter(is_new) {
-                    if let Some(name) = event
-                        .name
-                        .as_ref()
-                        .filter(|name| !self.circuits.contains_key(name))
-                    {
+                for event in events.filter(|event| event.is_report()) {
+                    let Some(name) = &event.name else { continue };
+                    note_cause(&mut causes, event);
+                    if event.time.ms_until(now) < 2 * STEP_MS && !self.circuits.contains_key(name) {
                         let first = (event.time, event.generation);
                         let (_, counts) = found.entry(name.clone()).or_insert((first, [0; 6]));
                         *counts = plus(*counts, counts_of(event));
@@ -254,6 +317,11 @@ impl Traffic {
                     }
                 }
             });
+        }
+        for (name, cause) in causes {
+            if let Some(series) = self.circuits.get_mut(&name) {
+                series.cause = cause;
+            }
         }
     }
 
@@ -286,6 +354,7 @@ impl Traffic {
             registered_at: circuit.registered_at(),
             first_call_at,
             steps: VecDeque::new(),
+            cause: None,
         };
         self.circuits.insert(circuit.name().clone(), series);
         self.start_changes += 1;
@@ -305,14 +374,16 @@ impl Traffic {
 
     pub(super) fn starts_version(&self, now: ClusterTime) -> StartsVersion {
         StartsVersion {
-            step: step_of(now),
+            step: step_of(self.blindness.without_stalls(now)),
             changes: self.start_changes,
             is_incomplete: self.is_incomplete(),
+            blindness: self.blindness,
         }
     }
 
     /// The start of the recent calls of each circuit.
     pub(super) fn starts(&self, now: ClusterTime) -> impl Iterator<Item = (&CircuitName, Start)> {
+        let now = self.blindness.without_stalls(now);
         self.circuits
             .iter()
             .map(move |(name, series)| (name, series.start(now)))
@@ -335,6 +406,7 @@ impl Traffic {
             failures: column(1),
             rejected: column(3),
             ignored: column(4),
+            slow: column(2),
         })
     }
 }
@@ -444,6 +516,7 @@ mod tests {
                 condition: Condition::Failing,
             },
             phase_start: None,
+            cause: None,
         };
         for second in 1..=100 {
             series.add([50, 14, 0, 2, 0, 0], step_of(at(second)));

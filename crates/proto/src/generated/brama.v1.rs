@@ -807,6 +807,10 @@ pub struct ResponseHeader {
     /// then be out of date: use another node. Absent in responses to reports.
     #[prost(bool, optional, tag = "5")]
     pub stale: ::core::option::Option<bool>,
+    /// Set while the node is stale or the cluster is stalled: states and conditions are those of this
+    /// time. A stale node without it has restarted, and knows none yet.
+    #[prost(message, optional, tag = "6")]
+    pub known_at: ::core::option::Option<::prost_types::Timestamp>,
 }
 /// A token, without its secret text.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4420,11 +4424,12 @@ pub struct ClusterStatusResponse {
 /// Something that an operator relies on in an outage, and that does not work now.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Problem {
-    /// "stalled", "webhook_failing", "webhook_paused", "backup_failing" or "token_expiring".
-    /// Later versions can have more.
+    /// "stalled", "webhook_failing", "webhook_paused", "backup_failing", "token_expiring" or
+    /// "circuits_near_limit". Later versions can have more.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
-    /// The name of the webhook or of the token. Empty for a stall or a backup.
+    /// The name of the webhook, of the token, or of the service with the most circuits. Empty for a
+    /// stall or a backup.
     #[prost(string, tag = "2")]
     pub subject: ::prost::alloc::string::String,
     /// For people.
@@ -4510,6 +4515,14 @@ pub struct ListNodesResponse {
     pub header: ::core::option::Option<ResponseHeader>,
     #[prost(message, repeated, tag = "2")]
     pub nodes: ::prost::alloc::vec::Vec<Node>,
+    /// How the node that answers stands to its cluster. Later versions can have more.
+    ///
+    /// * "current": it has a quorum.
+    /// * "cut_off": another node has a quorum, and this one has none.
+    /// * "stalled": a majority answers, but no node has a quorum.
+    /// * "no_majority": no majority answers. The others are down, or this node cannot reach them.
+    #[prost(string, tag = "3")]
+    pub contact: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Node {
@@ -8447,6 +8460,13 @@ pub struct ReadHistoryRequest {
     /// The number of events, at most 10,000: the newest ones are returned. 0 means 1,000.
     #[prost(uint32, tag = "5")]
     pub max_events: u32,
+    /// Where the history begins, in milliseconds since 1970. Unless it is 0, it replaces `since_ms`.
+    #[prost(uint64, tag = "6")]
+    pub from_ms: u64,
+    /// Return periods of 6 seconds, whatever `step_ms` says: for at most an hour. They add up to
+    /// the minutes. Ignored and rejected calls are spread over the time in which they were reported.
+    #[prost(bool, tag = "7")]
+    pub tenths: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadHistoryResponse {
@@ -8476,6 +8496,31 @@ pub struct ReadHistoryResponse {
     /// cluster remembers its newest stall and the seven longest others.
     #[prost(message, repeated, tag = "9")]
     pub stalls: ::prost::alloc::vec::Vec<HistoryGap>,
+    /// The suspensions that overlap the range, by their start: the newest 1,000.
+    #[prost(message, repeated, tag = "10")]
+    pub suspensions: ::prost::alloc::vec::Vec<ClientSuspension>,
+    /// The start of the incident that lasts, or else of the failed and slow calls that go on. Only a
+    /// request without `length_ms` gets it.
+    #[prost(message, optional, tag = "11")]
+    pub failing_since: ::core::option::Option<::prost_types::Timestamp>,
+    /// They can have begun earlier: before the range, or in a gap.
+    #[prost(bool, tag = "12")]
+    pub failing_earlier: bool,
+}
+/// A time in which one client rejected its calls of a closed circuit: its pauses and its probes.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClientSuspension {
+    /// Its session is empty for clients without one.
+    #[prost(message, optional, tag = "1")]
+    pub client: ::core::option::Option<SuspectClient>,
+    /// Both can be outside the range of the request, by up to a day.
+    #[prost(message, optional, tag = "2")]
+    pub from: ::core::option::Option<::prost_types::Timestamp>,
+    #[prost(message, optional, tag = "3")]
+    pub to: ::core::option::Option<::prost_types::Timestamp>,
+    /// The client is still suspended.
+    #[prost(bool, tag = "4")]
+    pub lasts: bool,
 }
 /// The calls that were reported in a period.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9224,6 +9269,10 @@ pub struct CircuitTraffic {
     /// The part of `failures` that were wrong requests. Only an adaptive circuit counts them.
     #[prost(uint64, tag = "16")]
     pub wrong_requests: u64,
+    /// The reason of the last failure, if it had one. Unlike Circuit.last_reason, never that of a
+    /// command or of an earlier failure.
+    #[prost(string, optional, tag = "17")]
+    pub last_cause: ::core::option::Option<::prost::alloc::string::String>,
 }
 /// Counts for each of the last 60 steps, oldest first. The last step has not ended yet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -9237,6 +9286,9 @@ pub struct TrafficSeries {
     /// The ignored ones among `calls`.
     #[prost(uint32, repeated, tag = "4")]
     pub ignored: ::prost::alloc::vec::Vec<u32>,
+    /// The slow ones among `calls`.
+    #[prost(uint32, repeated, tag = "5")]
+    pub slow: ::prost::alloc::vec::Vec<u32>,
 }
 /// A process that uses circuits. Programs that do not say who they are, such as curl, have no
 /// service and no version, and their address is their host.

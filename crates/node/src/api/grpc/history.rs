@@ -1,6 +1,5 @@
 //! The service `brama.v1.History`.
 
-use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -12,13 +11,14 @@ use brama_core::access::Rights;
 use brama_core::policy::EffectivePolicy;
 use brama_core::{CircuitName, ClusterTime, Refusal};
 use brama_history::trial::{CurrentCircuit, Opening, Trial, Verdict};
-use brama_history::{AuditQuery, CircuitMinute, Gap, MINUTE_MS, Timeline, minute_of, start_of};
+use brama_history::{AuditQuery, FailingSince, Gap, MINUTE_MS, TENTH_MS, Timeline, minute_of};
 use brama_proto::convert;
 use brama_proto::reason::ErrorReason;
 use brama_proto::v1;
 use brama_proto::v1::history_server::History;
 
 use super::open;
+use super::suspensions::MARGIN_MS;
 use crate::access;
 use crate::api::Api;
 use crate::errors;
@@ -30,6 +30,8 @@ pub(crate) const MAX_SINCE_MS: u64 = 366 * DAY_MS;
 /// Periods in a response, unless the request names their length.
 const DEFAULT_PERIODS: u64 = 300;
 const MAX_PERIODS: u64 = 20_000;
+/// The longest period with tenths of minutes.
+const MAX_TENTHS_MS: u64 = 60 * MINUTE_MS;
 const DEFAULT_EVENTS: u32 = 1000;
 pub(crate) const MAX_EVENTS: u32 = 10_000;
 /// The lengths from which one is chosen, in minutes.
@@ -42,6 +44,16 @@ const MAX_TRIAL_TIME: Duration = Duration::from_secs(5);
 pub(super) struct Period {
     pub(super) from: ClusterTime,
     pub(super) to: ClusterTime,
+}
+
+impl Period {
+    /// With more time on both sides, but none after `now`.
+    pub(super) fn widened(self, ms: u64, now: ClusterTime) -> Self {
+        Self {
+            from: earlier(self.from, ms),
+            to: self.to.plus_ms(ms).min(now).max(self.to),
+        }
+    }
 }
 
 /// The history does not say which client has made a call.
@@ -60,7 +72,7 @@ impl History for Api {
     ) -> Result<Response<v1::ReadHistoryResponse>, Status> {
         let (message, deadline) = open(request)?;
         let name = convert::circuit_name(message.name.as_ref()).map_err(errors::refusal)?;
-        let period = self.period(message.since_ms, message.length_ms, deadline).await?;
+        let period = self.period_of(&message, deadline).await?;
         let step = step_minutes(message.step_ms, period);
         let max_events = match message.max_events {
             0 => DEFAULT_EVENTS,
@@ -70,7 +82,21 @@ impl History for Api {
             }
             max => max,
         };
-        let mut timeline = self.timeline(&name, period, deadline).await?;
+        access::check_circuit(&name)?;
+        let around = period.widened(MARGIN_MS, self.replica.now());
+        let mut timeline = (self.history.timeline(&name, around.from, around.to, deadline)).await?;
+        let suspensions = self.suspensions(&name, period, &timeline, deadline).await?;
+        timeline.cut(period.from, period.to);
+        self.check_known(&name, &timeline)?;
+        let failing = (message.length_ms == 0).then(|| self.failing_since(&name, period, &timeline));
+        let failing = failing.flatten();
+        let (step_ms, mut periods) = match message.tenths {
+            true => (TENTH_MS, timeline.tenths()),
+            false => (step * MINUTE_MS, timeline.periods(step)),
+        };
+        // A range that ends with a minute has nothing of the next one.
+        let is_before_end = |from: &_| message.length_ms == 0 || convert::cluster_time(from) < period.to;
+        periods.retain(|each| each.from.as_ref().is_some_and(is_before_end));
         if access::limited().is_some() {
             // Members are not their concern, and a profile can belong to another scope.
             timeline.events.retain(|event| {
@@ -88,12 +114,15 @@ impl History for Api {
             header: self.header(self.replica.read(|machine| machine.revision())),
             from: Some(convert::timestamp(period.from)),
             to: Some(convert::timestamp(period.to)),
-            step_ms: step * MINUTE_MS,
-            periods: periods(&timeline.minutes, step),
+            step_ms,
+            periods,
             events,
             events_left_out: too_many as u64 + not_stored.sum::<u64>(),
             gaps: gaps(&timeline.gaps),
             stalls: self.replica.read(|machine| stalls(machine, [], now)),
+            suspensions,
+            failing_since: failing.map(|since| convert::timestamp(since.time)),
+            failing_earlier: failing.is_some_and(|since| since.or_earlier),
         }))
     }
 
@@ -198,6 +227,43 @@ impl Api {
         Ok(Period { from, to })
     }
 
+    async fn period_of(&self, request: &v1::ReadHistoryRequest, deadline: Instant) -> Result<Period, Status> {
+        let period = match request.from_ms {
+            0 => self.period(request.since_ms, request.length_ms, deadline).await?,
+            from_ms => {
+                let longest = self.period(MAX_SINCE_MS, 0, deadline).await?;
+                let from = ClusterTime::from_micros(from_ms.saturating_mul(1000)).min(longest.to);
+                if from < longest.from {
+                    return Err(errors::invalid("from_ms", "is more than 366 days ago"));
+                }
+                let to = match request.length_ms {
+                    0 => longest.to,
+                    length_ms => from.plus_ms(length_ms).min(longest.to),
+                };
+                Period { from, to }
+            }
+        };
+        if request.tenths && period.from.ms_until(period.to) > MAX_TENTHS_MS {
+            return Err(errors::invalid("tenths", "needs a range of at most an hour"));
+        }
+        Ok(period)
+    }
+
+    /// The start of the incident of a circuit, or else of its failures.
+    fn failing_since(&self, name: &CircuitName, period: Period, timeline: &Timeline) -> Option<FailingSince> {
+        let (incident, stalls) = self.replica.read(|machine| {
+            let incident = machine.health(name).and_then(|circuit| circuit.incident());
+            (incident, machine.stalls().clone())
+        });
+        match incident {
+            Some(incident) => Some(FailingSince {
+                time: incident.started_at,
+                or_earlier: false,
+            }),
+            None => timeline.failing_since((period.from, self.monitor.known_until()), &stalls),
+        }
+    }
+
     async fn timeline(
         &self,
         name: &CircuitName,
@@ -209,6 +275,12 @@ impl Api {
             .history
             .timeline(name, period.from, period.to, deadline)
             .await?;
+        self.check_known(name, &timeline)?;
+        Ok(timeline)
+    }
+
+    /// Fails if the circuit is neither registered nor in the timeline.
+    fn check_known(&self, name: &CircuitName, timeline: &Timeline) -> Result<(), Status> {
         let is_known = !timeline.minutes.is_empty()
             || timeline.events.iter().any(|event| event.name.is_some())
             || self
@@ -218,7 +290,7 @@ impl Api {
             let name = name.to_string();
             return Err(errors::refusal(Refusal::CircuitNotFound { name }));
         }
-        Ok(timeline)
+        Ok(())
     }
 }
 
@@ -245,28 +317,6 @@ fn step_minutes(step_ms: u64, period: Period) -> u64 {
     }
     let fits = |step: &&u64| minutes.div_ceil(**step) <= DEFAULT_PERIODS;
     STEPS.iter().find(fits).copied().unwrap_or(STEPS[STEPS.len() - 1])
-}
-
-/// Adds up the outcomes of each period. All nodes begin them at the same times.
-fn periods(minutes: &[(u32, CircuitMinute)], step: u64) -> Vec<v1::HistoryPeriod> {
-    let mut periods: BTreeMap<u64, v1::HistoryPeriod> = BTreeMap::new();
-    for (minute, content) in minutes {
-        let first = u64::from(*minute) / step * step;
-        for outcomes in &content.outcomes {
-            let period = periods.entry(first).or_insert_with(|| v1::HistoryPeriod {
-                from: Some(convert::timestamp(start_of(first as u32))),
-                ..Default::default()
-            });
-            let (summary, late) = (&outcomes.summary, &outcomes.late);
-            let sum = |counts: [u64; 3]| counts.into_iter().fold(0, u64::saturating_add);
-            period.successes = sum([period.successes, summary.successes, late.successes]);
-            period.failures = sum([period.failures, summary.failures, late.failures]);
-            period.slow = sum([period.slow, summary.slow, late.slow]);
-            period.ignored = sum([period.ignored, summary.ignored, 0]);
-            period.rejected = sum([period.rejected, summary.rejected, 0]);
-        }
-    }
-    periods.into_values().collect()
 }
 
 /// The stalls that the cluster has recorded, the times in `others`, and the stall that lasts.

@@ -18,6 +18,7 @@ mod pagination;
 mod policies;
 mod registrations;
 mod report_stream;
+mod suspensions;
 mod takeovers;
 mod webhooks;
 

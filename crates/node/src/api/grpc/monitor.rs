@@ -85,8 +85,9 @@ impl Monitor for Api {
                     machine.matches_at(circuit, &selector, now)
                         && (wanted.is_empty() || wanted.contains(&conditions.of(circuit, now)))
                 };
+                let known = traffic.known_until(now);
                 let mut found: Vec<_> = traffic
-                    .rates(now)
+                    .rates(known)
                     .filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name))
                     .filter(|(name, _)| rights.include_scope(name.scope.as_deref()))
                     .filter(|(name, _)| machine.health(name).is_some_and(is_wanted))
@@ -113,9 +114,10 @@ impl Monitor for Api {
                         status: message.with_status.then(|| status(name)).flatten(),
                         shedding: circuit.shedding().as_ref().map(Into::into),
                         limit: circuit.running_limit().map(Into::into),
-                        stopped_clients: machine.suspended_clients(name, now).len() as u32,
+                        stopped_clients: machine.suspended_clients(name, known).len() as u32,
                         condition: v1::Condition::from(conditions.of(circuit, now)).into(),
                         admitted_share: conditions.admitted_share(circuit, now),
+                        last_cause: traffic.last_cause(name).map(str::to_owned),
                         success_ms: success_time.map(|time| 1000.0 * time.as_secs_f64()),
                         ..rates
                     })

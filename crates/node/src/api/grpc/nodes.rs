@@ -30,8 +30,26 @@ impl Nodes for Api {
         let revision = self.replica.read(|machine| machine.revision());
         Ok(Response::new(v1::ListNodesResponse {
             header: self.header(revision),
+            contact: contact(self.replica.node_id(), &nodes).to_owned(),
             nodes,
         }))
+    }
+}
+
+/// How a node stands to its cluster, by the statuses that it has got.
+fn contact(own_id: u64, nodes: &[v1::Node]) -> &'static str {
+    let has_quorum = |node: &&v1::Node| node.status.as_ref().is_some_and(|status| status.has_quorum);
+    let with_quorum: Vec<_> = nodes.iter().filter(has_quorum).map(|node| node.node_id).collect();
+    let voters = nodes.iter().filter(|node| node.voter);
+    let answering = voters.clone().filter(|node| node.status.is_some());
+    if with_quorum.contains(&own_id) {
+        "current"
+    } else if !with_quorum.is_empty() {
+        "cut_off"
+    } else if 2 * answering.count() > voters.count() {
+        "stalled"
+    } else {
+        "no_majority"
     }
 }
 
@@ -76,6 +94,34 @@ impl Api {
                 Ok(status)
             }
             Err(status) => Err(status.message().to_owned()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cut_off_node_is_no_stalled_cluster() {
+        for (quorums, expected) in [
+            ([Some(true), Some(true), None], "current"),
+            ([Some(false), Some(true), Some(true)], "cut_off"),
+            ([Some(false), Some(true), None], "cut_off"),
+            ([Some(false), Some(false), None], "stalled"),
+            ([Some(false), None, None], "no_majority"),
+        ] {
+            let node = |(node_id, has_quorum): (u64, Option<bool>)| v1::Node {
+                node_id,
+                voter: true,
+                status: has_quorum.map(|has_quorum| v1::ClusterStatusResponse {
+                    has_quorum,
+                    ..Default::default()
+                }),
+                ..Default::default()
+            };
+            let nodes: Vec<_> = (1..).zip(quorums).map(node).collect();
+            assert_eq!(contact(1, &nodes), expected, "{quorums:?}");
         }
     }
 }
