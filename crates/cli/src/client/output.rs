@@ -14,7 +14,7 @@ use std::io::Write;
 use brama_proto::{convert, v1};
 
 use self::circuit_rows::{Cells, Row};
-use crate::exit::CommandResult;
+use crate::exit::{CommandResult, eprint_line};
 use crate::unicode;
 use crate::wrapping::terminal_width;
 
@@ -28,6 +28,16 @@ pub(crate) fn print_circuit(
         "{prefix}{}",
         format::circuit_state(circuit, format::cluster_time(header))
     )?)
+}
+
+/// Warns if the node of a response does not know the present.
+pub(crate) fn warn_if_outdated(header: Option<&v1::ResponseHeader>) {
+    if let Some((header, when)) = header.zip(format::last_known(header)) {
+        let id = header.node_id;
+        eprint_line(&format!(
+            "warning: the present is not known: node {id} has no quorum, and this is what it knew {when}"
+        ));
+    }
 }
 
 /// The column of the values.

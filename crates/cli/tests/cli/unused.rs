@@ -4,6 +4,8 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
+use serde_json::json;
+
 use crate::support::{OneNode, eventually, http, run};
 
 fn report(node: &OneNode, name: &str, failures: &str) {
@@ -35,6 +37,37 @@ fn a_full_table_gives_the_place_of_a_dead_host_to_a_new_circuit() {
         &["reset", "--select", "condition=failing"],
     ] {
         node.run(command).expect(2);
+    }
+}
+
+#[test]
+fn top_and_the_status_of_the_cluster_warn_before_the_table_is_full() {
+    let node = OneNode::start("[limits]\nmax_circuits = 20");
+    let register = |hosts: std::ops::Range<u32>| {
+        let id = format!("{:032x}", hosts.end);
+        let circuit = |host| json!({"name": {"identifier": format!("host{host}")}, "register": {}});
+        let body = json!({
+            "client": {"instance": id, "service": "crawler"},
+            "session": {"id": id, "sequence": 0},
+            "circuits": hosts.map(circuit).collect::<Vec<_>>(),
+        });
+        let (status, text) = http::request(&node.endpoints[0], "POST", "/v1/client/sync", &body.to_string());
+        assert_eq!(status, 200, "{text}");
+    };
+    let shown = || {
+        [&["top"][..], &["cluster", "status"]].map(|command| {
+            let output = node.run(command).expect(0);
+            output.out + &output.err
+        })
+    };
+    register(0..10);
+    for text in shown() {
+        assert!(!text.contains("at most 20"), "{text}");
+    }
+    register(10..19);
+    let warning = r#"warning: the cluster has 19 of at most 20 circuits, and the service "crawler""#;
+    for text in shown() {
+        assert_eq!(text.matches(warning).count(), 1, "{text}");
     }
 }
 

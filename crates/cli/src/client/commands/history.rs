@@ -19,6 +19,7 @@ use crate::client::lookup::{hosts, names};
 use crate::client::output::event_line;
 use crate::client::output::format::{self, count, event_time, pad, percent, system_time};
 use crate::client::output::json::print_json;
+use crate::client::output::warn_if_outdated;
 use crate::exit::CommandResult;
 
 const MAX_NAMED_HOSTS: usize = 10;
@@ -70,10 +71,12 @@ pub(crate) async fn history(args: History) -> CommandResult {
                 step_ms
             },
             max_events: MAX_EVENTS,
+            ..Default::default()
         };
         args.connection.call(request).await
     };
     let (name, response) = names::look_up(&args.connection, args.name.name(), read).await?;
+    warn_if_outdated(response.header.as_ref());
     if args.connection.json {
         return print_json(&response);
     }

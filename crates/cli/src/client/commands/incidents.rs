@@ -11,7 +11,7 @@ use crate::client::connection::Connection;
 use crate::client::lookup::names;
 use crate::client::output::incident_text::{notes, start_text, why};
 use crate::client::output::json::print_json_lines;
-use crate::client::output::{format, print_table};
+use crate::client::output::{format, print_table, warn_if_outdated};
 use crate::exit::{CommandError, CommandResult, eprint_line};
 
 const PAGE_INCIDENTS: u32 = 10_000;
@@ -58,6 +58,7 @@ pub(crate) async fn incidents(args: Incidents) -> CommandResult {
         (None, _) => read_pages(connection, request(None)).await?,
     };
     warn_of_missing(&all);
+    warn_if_outdated(all.header.as_ref());
     let start_of = |entry: &v1::CircuitIncident| {
         let start = entry.incident.as_ref().and_then(|incident| incident.started_at);
         format::system_time(&start.unwrap_or_default())

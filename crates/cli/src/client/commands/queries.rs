@@ -3,9 +3,11 @@
 use std::io::Write;
 use std::time::Duration;
 
+use brama_core::status::condition::Condition;
 use brama_proto::{convert, v1};
 use clap::Args;
 use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::time::timeout;
 
 use super::kept;
 use crate::client::args::selector::{no_match, parse_selector};
@@ -15,7 +17,9 @@ use crate::client::args::{
 use crate::client::connection::Connection;
 use crate::client::lookup::{hosts, names};
 use crate::client::output::json::{print_json, print_json_lines};
-use crate::client::output::{CircuitTable, format, incident_text, print_field, print_policy_with_origins};
+use crate::client::output::{
+    CircuitTable, format, incident_text, print_field, print_policy_with_origins, warn_if_outdated,
+};
 use crate::exit::{CommandError, CommandResult, ExitCode};
 use crate::unicode;
 
@@ -23,6 +27,10 @@ use crate::unicode;
 const PAGE_SIZE: u32 = 500;
 /// For this long, nodes name the replicas that have reported a failure.
 const RECENT_FAILURE: Duration = Duration::from_secs(300);
+/// How long `status` waits for a read that only adds to its answer.
+const ADDITION_TIMEOUT: Duration = Duration::from_secs(2);
+/// How far back `status` looks for the start of failures, in milliseconds.
+const DAY_MS: u64 = 24 * 3600 * 1000;
 
 /// `brama status ..`
 #[derive(Args, Debug)]
@@ -66,8 +74,11 @@ pub(crate) struct List {
     connection: Connection,
 }
 
-pub(crate) async fn status(args: Status) -> CommandResult {
-    let consistency = args.consistency.map(ConsistencyArg::to_proto);
+async fn read_status(
+    args: &Status,
+    consistency: Option<ConsistencyArg>,
+) -> Result<(v1::CircuitName, v1::StatusResponse), CommandError> {
+    let consistency = consistency.map(ConsistencyArg::to_proto);
     let read = async |name| {
         args.connection
             .call(v1::StatusRequest {
@@ -76,7 +87,67 @@ pub(crate) async fn status(args: Status) -> CommandResult {
             })
             .await
     };
-    let (name, response) = names::look_up(&args.connection, args.name.name(), read).await?;
+    names::look_up(&args.connection, args.name.name(), read).await
+}
+
+/// "not known; last known 42s ago: failing", or only the condition.
+fn condition_text(circuit: &v1::Circuit, header: Option<&v1::ResponseHeader>) -> String {
+    let condition = convert::condition_of(circuit).name();
+    match format::last_known(header) {
+        Some(when) => format!("not known; last known {when}: {condition}"),
+        None => condition.to_owned(),
+    }
+}
+
+/// Adds what a node has last known to the error of a cluster without a majority.
+async fn with_last_known(args: &Status, mut error: CommandError) -> CommandError {
+    let local = timeout(ADDITION_TIMEOUT, read_status(args, Some(ConsistencyArg::Local))).await;
+    if let (Ok(Ok((name, response))), Some(message)) = (local, &mut error.message)
+        && let Some(circuit) = &response.circuit
+        && format::last_known(response.header.as_ref()).is_some()
+    {
+        let condition = condition_text(circuit, response.header.as_ref());
+        *message += &format!(
+            "\nthe condition of {} is {condition}",
+            format::circuit_name(Some(&name))
+        );
+    }
+    error
+}
+
+/// "2027-01-05 12:34:56.789 (42s ago)". `None`: the history does not say.
+async fn failing_since(connection: &Connection, name: v1::CircuitName) -> Option<String> {
+    let request = v1::ReadHistoryRequest {
+        name: Some(name),
+        since_ms: DAY_MS,
+        step_ms: DAY_MS,
+        max_events: 1,
+        ..Default::default()
+    };
+    let history = timeout(ADDITION_TIMEOUT, connection.call(request))
+        .await
+        .ok()?
+        .ok()?;
+    let since = history.failing_since?;
+    Some(format!(
+        "{}{} ({})",
+        format::event_time(&since),
+        if history.failing_earlier {
+            " or earlier"
+        } else {
+            ""
+        },
+        format::ago(Some(&since), format::cluster_time(history.header.as_ref()))
+    ))
+}
+
+pub(crate) async fn status(args: Status) -> CommandResult {
+    let (name, response) = match read_status(&args, args.consistency).await {
+        Err(error) if error.code == ExitCode::Unavailable && args.consistency.is_none() => {
+            return Err(with_last_known(&args, error).await);
+        }
+        read => read?,
+    };
     if args.connection.json {
         return print_json(&response);
     }
@@ -90,6 +161,11 @@ pub(crate) async fn status(args: Status) -> CommandResult {
         true => hosts::failing_hosts(&args.connection, name.clone()).await,
         false => None,
     };
+    let failing_since =
+        match convert::condition_of(circuit) == Condition::Failing && circuit.incident.is_none() {
+            true => failing_since(&args.connection, name.clone()).await,
+            false => None,
+        };
     let policy = circuit.policy.clone().unwrap_or_default();
     let origins = own_origins(&args.connection, name, &policy).await;
     let state = match format::suspension(circuit) {
@@ -98,7 +174,14 @@ pub(crate) async fn status(args: Status) -> CommandResult {
     };
     let mut out = std::io::stdout().lock();
     writeln!(out, "{}: {}", format::circuit_name(circuit.name.as_ref()), state)?;
-    print_field(&mut out, "condition", convert::condition_of(circuit).name())?;
+    print_field(
+        &mut out,
+        "condition",
+        &condition_text(circuit, response.header.as_ref()),
+    )?;
+    if let Some(since) = failing_since {
+        print_field(&mut out, "failing_since", &since)?;
+    }
     if circuit.condition_incomplete {
         let text = "the node follows too many other circuits to count these calls";
         print_field(&mut out, "condition_incomplete", text)?;
@@ -285,6 +368,7 @@ pub(crate) async fn list(args: List) -> CommandResult {
     };
     let (first_page, traffic) = tokio::join!(args.connection.call(request.clone()), read_traffic);
     let (mut page, mut table) = (first_page?, CircuitTable::with_traffic(traffic));
+    warn_if_outdated(page.header.as_ref());
     let mut json = JsonPages::default();
     let mut is_empty = true;
     loop {

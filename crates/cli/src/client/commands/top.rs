@@ -6,7 +6,7 @@ mod nodes;
 mod overview;
 
 use std::io::{self, IsTerminal as _, Read as _, Write};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use brama_core::status::condition::Condition;
 use crossterm::style::{Color, PrintStyledContent, StyledContent, Stylize as _};
@@ -18,6 +18,7 @@ use tokio::sync::mpsc;
 
 pub(crate) use self::args::Top;
 use self::overview::Overview;
+use crate::client::output::format;
 use crate::exit::{CommandError, CommandResult};
 use crate::unicode;
 use crate::wrapping::{cut, terminal_width, wrapped};
@@ -56,7 +57,10 @@ async fn run(args: &Top, screen: &mut Screen) -> CommandResult {
         tokio::select! {
             result = &mut update => {
                 match result {
-                    Ok(overview) => (screen.overview, screen.problem) = (overview, None),
+                    Ok(overview) => {
+                        (screen.overview, screen.problem) = (overview, None);
+                        screen.updated_at = Some(Instant::now());
+                    }
                     Err(error) => screen.problem = error.message,
                 }
                 let next = async {
@@ -123,6 +127,8 @@ struct Screen {
     overview: Overview,
     /// Why the last update failed.
     problem: Option<String>,
+    /// When the overview was read.
+    updated_at: Option<Instant>,
     /// The number of lines of circuits above the first visible one.
     scrolled: usize,
 }
@@ -136,6 +142,7 @@ impl Screen {
                 ..Overview::default()
             },
             problem: None,
+            updated_at: None,
             scrolled: 0,
         };
         execute!(io::stdout(), terminal::EnterAlternateScreen, cursor::Hide)?;
@@ -159,7 +166,13 @@ impl Screen {
         self.scrolled = self.scrolled.min(circuits.len().saturating_sub(1));
         let plain = |line: &str| line.to_owned().stylize();
         let problem = self.problem.as_ref().map(|problem| {
-            let text = format!("not up to date: {}", unicode::escape_text(problem));
+            let age = self.updated_at.map(|at| format::duration(at.elapsed()));
+            let age = age.map(|age| format!(", this is how it was {age} ago"));
+            let text = format!(
+                "not up to date{}: {}",
+                age.unwrap_or_default(),
+                unicode::escape_text(problem)
+            );
             text.with(Color::Red)
         });
         let help = "q: quit, arrow keys: scroll".to_owned().with(Color::DarkGrey);

@@ -52,6 +52,11 @@ impl<'a> Row<'a> {
         convert::condition_of(self.circuit)
     }
 
+    /// Whether an operator has begun its incident.
+    pub(crate) fn is_opened_by_hand(&self) -> bool {
+        (self.circuit.incident.as_ref()).is_some_and(|incident| incident.rule == "manual")
+    }
+
     /// The start of the incident, or else of the mode.
     fn since(&self, now: SystemTime) -> String {
         let circuit = self.circuit;
@@ -84,7 +89,11 @@ impl<'a> Row<'a> {
             .and_then(|incident| incident.reason.as_deref());
         let reason = match &circuit.mode {
             Some(mode) => mode.reason(),
-            None => of_incident.unwrap_or(circuit.last_reason()),
+            None => of_incident.unwrap_or(match self.traffic {
+                // The last reason can be the note of a command.
+                Some(traffic) if self.condition() == Condition::Failing => traffic.last_cause(),
+                _ => circuit.last_reason(),
+            }),
         };
         let mut parts = vec![unicode::escape_text(reason).into_owned()];
         let admitted = format::admitted(circuit).or_else(|| format::ramp(circuit, now));
@@ -141,6 +150,17 @@ impl<'a> Row<'a> {
             state: self.circuit.state(),
             condition,
         }
+    }
+}
+
+impl Cells {
+    /// For a row of an earlier time: it must not say "healthy".
+    pub(crate) fn not_current(mut self) -> Self {
+        if self.condition == Condition::Healthy {
+            "unknown".clone_into(&mut self.columns[1]);
+            "was healthy".clone_into(&mut self.details);
+        }
+        self
     }
 }
 

@@ -34,14 +34,33 @@ impl Overview {
     /// Without a majority, the circuits are those that one node knows, and a warning says so.
     /// `width`: that of the terminal.
     pub(super) async fn load(args: &Top, width: Option<usize>) -> Result<Self, CommandError> {
-        let nodes = args.connection.call(v1::ListNodesRequest {}).await?.nodes;
+        let v1::ListNodesResponse { nodes, contact, .. } =
+            args.connection.call(v1::ListNodesRequest {}).await?;
         let has_leader = nodes::leader(&nodes).is_some();
         let (listed, traffic) = join(list_somehow(args, has_leader), traffic(args)).await;
-        let (page, consistency) = listed?;
         let mut warnings = cluster::warnings(nodes.iter().filter_map(|node| node.status.as_ref()));
-        if matches!(consistency, ConsistencyArg::Local) {
+        let mut head = vec![nodes::summary(&nodes), String::new()];
+        head.extend(format::table_lines(&nodes::table(&nodes)));
+        head.push(String::new());
+        let (page, consistency) = match listed {
+            // A node that has restarted without a majority knows only the nodes.
+            Err(error) if error.code == ExitCode::Unavailable && !has_leader => {
+                warnings.insert(0, "no majority: no node has recovered the circuits".to_owned());
+                head.push("conditions are not known".to_owned());
+                return Ok(Self::new(&warnings, head, Vec::new()));
+            }
+            listed => listed?,
+        };
+        let last_known = format::last_known(page.header.as_ref());
+        let is_known = matches!(consistency, ConsistencyArg::Linearizable) && last_known.is_none();
+        let when = last_known.unwrap_or_else(|| "a moment ago".to_owned());
+        if !is_known {
             let id = page.header.as_ref().map_or(0, |header| header.node_id);
-            let text = format!("no majority: circuits are as node {id} last knew them, and cannot change");
+            let why = match (contact.as_str(), has_leader) {
+                ("stalled", true) => "the cluster is stalled",
+                _ => "no majority",
+            };
+            let text = format!("{why}: circuits are as node {id} last knew them {when}, and cannot change");
             warnings.insert(0, text);
         }
         let traffic = traffic.unwrap_or_else(|error| {
@@ -52,12 +71,15 @@ impl Overview {
             ));
             v1::ListTrafficResponse::default()
         });
-        let mut head = vec![nodes::summary(&nodes), String::new()];
-        head.extend(format::table_lines(&nodes::table(&nodes)));
-        head.push(String::new());
         let mut rows = rows(&page, &traffic);
         // Stable: rows that are equally bad keep their order.
-        rows.sort_by_key(|row| (row.condition(), std::cmp::Reverse(badness(row))));
+        rows.sort_by_key(|row| {
+            (
+                row.condition(),
+                row.is_opened_by_hand(),
+                std::cmp::Reverse(badness(row)),
+            )
+        });
         let has_suspensions =
             |row: &&mut Row<'_>| row.traffic.is_some_and(|traffic| traffic.stopped_clients > 0);
         let name_hosts = async |row: &mut Row<'_>| {
@@ -72,19 +94,33 @@ impl Overview {
                 .map(name_hosts),
         )
         .await;
-        head.push(summary(args, &rows, !page.next_page_token.is_empty()));
+        let summary = summary(args, &rows, !page.next_page_token.is_empty());
+        head.push(match is_known {
+            true => summary,
+            false => format!(
+                "conditions are not known; last known {when}: {}",
+                summary.replace(" is ", " was ")
+            ),
+        });
         let now = format::cluster_time(page.header.as_ref());
-        let cells: Vec<_> = rows.iter().map(|row| row.cells(now)).collect();
+        let cells = rows.iter().map(|row| row.cells(now));
+        let cells: Vec<_> = cells
+            .map(|cells| if is_known { cells } else { cells.not_current() })
+            .collect();
         let (columns, circuits) = match width {
             Some(_) => circuit_rows::lines(&cells, width),
             None => circuit_rows::piped_lines(&cells),
         };
         head.extend(columns);
-        Ok(Self {
+        Ok(Self::new(&warnings, head, circuits))
+    }
+
+    fn new(warnings: &[String], head: Vec<String>, circuits: Vec<CircuitLine>) -> Self {
+        Self {
             warnings: warnings.iter().map(|text| format!("warning: {text}")).collect(),
             head,
             circuits,
-        })
+        }
     }
 }
 

@@ -54,6 +54,14 @@ pub(crate) fn remaining(time: &Timestamp, now: SystemTime) -> Duration {
     system_time(time).duration_since(now).unwrap_or_default()
 }
 
+/// The age of what a response says, as in "42s ago". `None`: its node knows the present.
+pub(crate) fn last_known(header: Option<&v1::ResponseHeader>) -> Option<String> {
+    match header?.known_at {
+        Some(at) => Some(ago(Some(&at), cluster_time(header))),
+        None => header?.stale().then(|| "some time ago".to_owned()),
+    }
+}
+
 /// "3.2s ago", or "-".
 pub(crate) fn ago(time: Option<&Timestamp>, now: SystemTime) -> String {
     time.map_or_else(
