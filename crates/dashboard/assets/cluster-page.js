@@ -63,13 +63,13 @@ export function ClusterPage({ live, version }) {
 /** @param {ClusterNode[]} nodes */
 function leaderOf(nodes) {
   const leaders = nodes.flatMap(({ status }) => (status?.role === "leader" ? [status] : []));
-  return leaders.find((status) => status.has_quorum || status.problems?.some(({ kind }) => kind === "stalled"));
+  return leaders.find((status) => status.has_quorum) ?? leaders.find((status) => status.problems?.some(({ kind }) => kind === "stalled"));
 }
 
 /** @param {import("./types.js").NodeList} props */
 function Summary({ nodes, contact }) {
   const answering = nodes.flatMap(({ status }) => status ?? []);
-  const leader = leaderOf(nodes);
+  const leader = contact === "no_majority" ? undefined : leaderOf(nodes);
   const [known] = answering;
   const levels = answering.map((status) => status.newest_feature_level);
   const canUpgrade = answering.length === nodes.length && Math.min(...levels) > (known?.feature_level ?? 0);
@@ -79,7 +79,7 @@ function Summary({ nodes, contact }) {
   return html`
     ${contact !== "current" && html`<p class="problem">${contactText(contact)} ${number(answering.length)} of ${counted(nodes.length, "node")} ${answering.length === 1 ? "answers" : "answer"}.</p>`}
     <p class=${leader ? "" : "problem"}>${text}</p>
-    ${problemsOf(nodes).map(({ summary, message }) => message && html`<p class="banner warning"><strong><bdi>${summary}</bdi></strong><br /><bdi>${message}</bdi></p>`)}
+    ${problemsOf({ nodes, contact }).map(({ summary, message }) => message && html`<p class="banner warning"><strong><bdi>${summary}</bdi></strong><br /><bdi>${message}</bdi></p>`)}
     ${answering.flatMap(({ header, warnings }) => warnings.map((text) => html`<p class="problem">Node ${header.node_id}: ${text}.</p>`))}
     ${canUpgrade && html`<p>All nodes support feature level ${Math.min(...levels)}. <code>brama cluster upgrade</code> enables it.</p>`}
   `;

@@ -6,15 +6,17 @@ import { visible } from "./format.js";
 
 /**
  * Each problem once, although several nodes list those of webhooks.
- * @param {import("./types.js").ClusterNode[]} nodes
+ * @param {Pick<import("./types.js").NodeList, "nodes" | "contact">} list
  * @returns {Problem[]}
  */
-export function problemsOf(nodes) {
+export function problemsOf({ nodes, contact }) {
   /** @type {Map<string, string | undefined>} */
   const messages = new Map();
   for (const { node_id: id, status } of nodes) {
     if (!status) messages.set(`Node ${id} does not answer`, undefined);
     for (const { kind, subject, message } of status?.problems ?? []) {
+      // A leader that has lost the others commits nothing either, until it steps down.
+      if (kind === "stalled" && (contact === "no_majority" || contact === "cut_off")) continue;
       const summaries = new Map([
         ["stalled", "The cluster is stalled"],
         ["circuits_near_limit", `The table of circuits is almost full${subject ? `, and the service ${visible(subject)} has the most` : ""}`],

@@ -528,7 +528,7 @@ async function readConditions() {
 async function readProblems() {
   /** @type {import("./types.js").NodeList | undefined} */
   const list = await request("GET", "/v1/nodes").catch(() => undefined);
-  if (list) problems = problemsOf(list.nodes);
+  if (list) problems = problemsOf(list);
   setConnection({ contact: list?.contact });
   if (list && !connection.cluster) await readCluster();
 }
