@@ -134,7 +134,7 @@ optimized() { env -u BUILD -u BRAMA_BIN -u BRAMA_FAULTS -u BRAMA_BUILT -u TMPDIR
 needs='' long_step rustdoc scripts/lint --doc --features
 needs=build-tests long_step crates-in-full timed in_full tests_with_programs 1 '^(product|programs) '
 needs=build-tool-tests long_step simulations-in-full in_full scripts/run-tests "$cores" '^computing '
-long_step dashboard-timed timed tests/operations/dashboard/run
+long_step dashboard-timed timed in_full tests/operations/dashboard/run
 needs='' long_step fuzzing scripts/fuzz
 long_step openapi-random env EXAMPLES=15 tests/api/openapi/run
 long_step whole-comparison tests/released/programs/run --long

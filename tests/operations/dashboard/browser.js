@@ -4,11 +4,17 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { chromium } from "playwright-core";
 
 /** Its own servers cannot be reached in every network, and are of no use here. */
 const OFFLINE = ["--disable-quic", "--disable-background-networking", "--disable-component-update", "--disable-sync"];
+
+/** A laptop and a phone. */
+export const SCREENS = [{ width: 1280, height: 800 }, { width: 400, height: 740 }];
+/** How long a control may be covered or disabled before a click gives up. */
+const COVERED_MS = 20_000;
 
 const AXE = readFileSync(new URL("./node_modules/axe-core/axe.min.js", import.meta.url), "utf8");
 
@@ -20,6 +26,35 @@ export function startBrowser(flags = [], without = []) {
   const executablePath = process.env.CHROMIUM;
   if (!executablePath) throw new Error("set CHROMIUM to the path of Chromium, or use tests/operations/dashboard/run");
   return chromium.launch({ executablePath, args: ["--disable-gpu", "--no-first-run", ...OFFLINE, ...flags], ignoreDefaultArgs: without });
+}
+
+/**
+ * Clicks the place of an element, as a person does. Fails if something covers it even in the middle
+ * of the screen. Playwright's own click would scroll until it finds a gap.
+ * @param {import("playwright-core").Locator} locator
+ */
+export async function clickAt(locator) {
+  await locator.waitFor();
+  const deadline = Date.now() + COVERED_MS;
+  for (;;) {
+    const { x, y, obstacle } = await locator.evaluate(async (element) => {
+      const look = () => {
+        const { left, top, width, height } = element.getClientRects()[0] ?? element.getBoundingClientRect();
+        const [x, y] = [left + width / 2, top + height / 2];
+        const hit = document.elementFromPoint(x, y);
+        return { x, y, obstacle: element.contains(hit) ? "" : `covered by ${hit?.outerHTML.slice(0, 200)}` };
+      };
+      if (look().obstacle) element.scrollIntoView({ block: "center" });
+      const before = look();
+      await new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)));
+      const after = look();
+      if (element.matches(':disabled, [aria-disabled="true"]')) return { ...after, obstacle: "disabled" };
+      return after.x === before.x && after.y === before.y ? after : { ...after, obstacle: "moving" };
+    });
+    if (!obstacle) return locator.page().mouse.click(x, y);
+    assert.ok(Date.now() < deadline, `${locator} is ${obstacle}`);
+    await sleep(100);
+  }
 }
 
 /**

@@ -160,7 +160,7 @@ test("every action has a reason and changes the circuit", async () => {
   await dialog.getByText('"soon" is not a time').waitFor();
   await dialog.getByLabel("How long the circuit stays open").fill("900d");
   await dialog.locator("button.primary").click();
-  await dialog.getByText("policy.expiry").waitFor();
+  await dialog.getByText("How long the circuit stays open: it is 900d").waitFor();
   await keepPicture(page, "refused");
   await page.keyboard.press("Escape");
   await dialog.waitFor({ state: "detached" });
@@ -177,7 +177,6 @@ test("the page shows the history, and tries policies on it", async () => {
   for (let i = 0; i < 3; i += 1) await cluster.request("POST", path, { reason: MARKUP });
   const page = await open(pageOf(name));
   await page.getByText("3 calls, 3 failed, opened 1 time").waitFor();
-  // The shortest range shows the traffic, and the others the history.
   const history = page.waitForResponse(/history.*since_ms=3600000/);
   await page.getByLabel("Last").selectOption("hour");
   await history;
@@ -305,7 +304,8 @@ test("names, reasons and metadata appear as text", async () => {
   await keepPicture(list, "markup");
   await row.getByRole("link").click();
   await shows(list, "Down");
-  assert.equal(await list.locator(".columns dd", { hasText: "onerror" }).count(), 2, "the reason and the metadata");
+  // The cause and the metadata.
+  await list.locator(".columns dd", { hasText: "onerror" }).nth(1).waitFor();
   await list.locator(".summary dd", { hasText: MARKUP }).waitFor();
   await list.locator(".events .reason", { hasText: "onerror" }).first().waitFor();
   await keepPicture(list, "markup-circuit");

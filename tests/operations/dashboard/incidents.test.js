@@ -123,6 +123,16 @@ test("a suspension of most replicas comes first, and names their processes", asy
   behave("keys working");
   await page.locator(".events").getByText("The suspension of most replicas is over").waitFor();
   await says("Last incident", /stayed suspended/);
+
+  // The replicas have repeated their pauses by themselves, so the history has few events of them.
+  const { incidents: [{ incident }] } = await cluster.request("GET", "/v1/circuits/keys/incidents");
+  const at = Date.parse(incident.started_at) - 20_000;
+  await page.goto(`${cluster.nodes[0].url}/circuit?identifier=keys&at=${new Date(at).toISOString()}`);
+  await says("Suspended", /from .* \((\d+ min|[3-5]\d s)/);
+  const { suspensions } = await cluster.request("GET", "/v1/circuits/keys/history");
+  const lasting = suspensions.filter((/** @type {{ from: string, to: string }} */ { from, to }) => Date.parse(from) <= at && at <= Date.parse(to));
+  assert.equal(lasting.length, 3, JSON.stringify(suspensions));
+  assert.equal(await page.locator(".band .suspended").count(), suspensions.length);
 });
 
 test("only wrong requests are an incident, and are shown apart from other failures", async () => {

@@ -82,6 +82,7 @@ test("an event of feature level 8 gets its host from the clients", async () => {
   await page.route(/\/history\?/, async (route) => {
     const json = await (await route.fetch()).json();
     for (const event of json.events) delete event.suspect_clients;
+    for (const each of json.suspensions) each.client = { session: each.client.session };
     await route.fulfill({ json });
   });
   await visit(pauses[0].time);

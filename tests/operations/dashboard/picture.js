@@ -1,9 +1,11 @@
-// Makes the picture of the manual: the list of `brama dev --demo` during an outage.
+// Makes the pictures of the manual from `brama dev --demo` during an outage: the list, a circuit,
+// and the list when its node hangs.
 //
-//   node picture.js FILE
+//   node picture.js FOLDER
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
+import { join } from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 
@@ -25,10 +27,25 @@ try {
     const page = await browser.newPage({ viewport: { width: 1280, height: 640 }, timezoneId: "UTC", locale: "en-US" });
     await page.goto(`http://${address}`);
     for (const part of [".badge.down", ".badge.limited", ".spark svg"]) await page.locator(`.body ${part}`).first().waitFor();
-    await page.screenshot({ path: process.argv[2] });
+    await page.locator(".body .row:has(.badge.failing) .since small").nth(2).waitFor();
+    const keep = (/** @type {string} */ name) => page.screenshot({ path: join(process.argv[2], `${name}.png`) });
+    await keep("dashboard");
+
+    await page.setViewportSize({ width: 1280, height: 720 });
+    await page.locator(".body .name a").first().click();
+    for (const text of ["Failures from", "Calls and rejections", "a second,"]) await page.getByText(text).first().waitFor();
+    await keep("dashboard-circuit");
+
+    await page.setViewportSize({ width: 1280, height: 503 });
+    await page.goBack();
+    await page.locator(".body .row:has(.badge.failing) .since small").nth(1).waitFor();
+    demo.kill("SIGSTOP");
+    await page.locator(".body .badge.unknown").first().waitFor();
+    await keep("dashboard-unknown");
   } finally {
     await browser.close();
   }
 } finally {
+  demo.kill("SIGCONT");
   demo.kill("SIGINT");
 }

@@ -129,6 +129,13 @@ test("the page says who is signed in, and offers only what the token allows", as
   assert.deepEqual(await enabled(), ["Show", "Try another policy..."]);
   assert.equal(await page.getByRole("button", { name: "Allow calls..." }).getAttribute("title"), "This needs the role operate");
   await page.getByText("Disabled: This needs the role operate.").waitFor();
+  // Of another scope, the page does not tell whether a circuit exists.
+  for (const identifier of ["bank_db", "missing"]) {
+    await page.goto(`${URL_OF_NODE}/circuit?scope=bank&identifier=${identifier}`);
+    await page.getByText("You have no rights for this circuit. Your token has the role observe for shop.").waitFor();
+  }
+  await page.goto(`${URL_OF_NODE}/circuit?scope=shop&identifier=missing`);
+  await page.getByText("This circuit is not registered.").waitFor();
   await page.goto(`${URL_OF_NODE}/clients`);
   await page.getByText("No client is connected").waitFor();
   await context.close();

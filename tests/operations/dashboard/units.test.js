@@ -8,13 +8,15 @@ import { readEvents } from "../../../crates/dashboard/assets/event-stream.js";
 import { duration, parseDuration, parseTime, percent, roughly, visible } from "../../../crates/dashboard/assets/format.js";
 import { Model } from "../../../crates/dashboard/assets/model.js";
 import { changeText, changesIn, eventChangeText, originText } from "../../../crates/dashboard/assets/policy.js";
-import { isOnlyStalled, problemsOf } from "../../../crates/dashboard/assets/problems.js";
+import { problemsOf } from "../../../crates/dashboard/assets/problems.js";
 import { RecentEvents, repeats } from "../../../crates/dashboard/assets/recent-events.js";
+import { reworded } from "../../../crates/dashboard/assets/refusals.js";
+import { maySee } from "../../../crates/dashboard/assets/scopes.js";
 import { drawing } from "../../../crates/dashboard/assets/stalls.js";
 import { detail, failures, happened, interventions, meaning, stretches } from "../../../crates/dashboard/assets/state.js";
-import { suspectText, suspectsOf, suspensions } from "../../../crates/dashboard/assets/suspensions.js";
+import { suspectText, suspectsOf } from "../../../crates/dashboard/assets/suspensions.js";
 import { fittingRange, marks, scale } from "../../../crates/dashboard/assets/axes.js";
-import { callsIn, failingSince, shownFigures, shownRates, trafficIn } from "../../../crates/dashboard/assets/traffic.js";
+import { callsIn, shownFigures, shownRates, trafficIn } from "../../../crates/dashboard/assets/traffic.js";
 
 test("durations are written as they are read", () => {
   for (const [ms, text] of /** @type {[number, string][]} */ ([
@@ -229,6 +231,7 @@ test("a change of a policy has old and new values", () => {
   const change = { before: { max_attempts: 5 }, after: { max_attempts: 3, window: { calls: 2 } } };
   assert.equal(changeText(change), "max_attempts from 5 to 3, window from inherited to 2 calls");
   assert.equal(changeText({}), "");
+  assert.equal(changeText({ global_after: { inactive_threshold_ms: 3_600_000 } }), "inactive_threshold from inherited to 1h");
 });
 
 /** @param {number} share The failed part of 10 calls a second. @param {object} more @returns {any} */
@@ -292,23 +295,6 @@ test("an incident lasts through failed probes", () => {
   const ended = { ...incident, ended_at: "2026-12-17T14:03:00Z" };
   assert.deepEqual(after("circuit_closed", 5, { condition: "healthy", incident: ended }), [undefined, { down: 0, limited: 0, failing: 0, forced: 0, healthy: 1 }]);
   assert.deepEqual(after("connection_unregistered", 6, { new_state: "unspecified" })[1], { down: 0, limited: 0, failing: 0, forced: 0, healthy: 0 });
-});
-
-test("failures begin where their share rises", () => {
-  const now = Date.parse("2026-12-17T14:05:02Z");
-  /** @param {(step: number) => number} failed Of 100 calls. */
-  const since = (failed) => {
-    const steps = [...Array(60).keys()];
-    const series = { calls: steps.map(() => 100), failures: steps.map(failed), rejected: steps.map(() => 0) };
-    const header = { cluster_time: new Date(now).toISOString() };
-    const [found] = trafficIn({ header, circuits: [traffic(0.28, { series })], total: 1, incomplete: false, step_ms: 5_000 });
-    const start = found.recent && failingSince(found.recent, found);
-    return start && [(now - start.time) / 1_000, start.isEarlier];
-  };
-  assert.deepEqual(since((step) => (step >= 50 ? 28 : 1)), [47, false]);
-  assert.deepEqual(since((step) => (step >= 50 || step === 45 || step === 20 ? 28 : 0)), [72, false], "a long pause separates them");
-  assert.deepEqual(since(() => 28), [297, true]);
-  assert.equal(since(() => 0), undefined);
 });
 
 test("the chart has round numbers, and a range that fits the incident", () => {
@@ -428,21 +414,6 @@ test("events that repeat share a row, but not across a command or a long silence
   assert.equal(rows.flatMap(({ all }) => all).length, events.length);
 });
 
-test("a suspension lasts for its pauses, or until the circuit changes", () => {
-  /** @param {number} age @param {number | undefined} end @param {string[]} suspects */
-  const pause = (age, end, ...suspects) => event("a", "reporter_suspect", { time: earlier(age), expires_at: end && earlier(end), suspects });
-  const events = [
-    pause(300, 290, "01"),
-    pause(289, 270, "01", "02"),
-    event("a", "shadow_reporter_suspect", { time: earlier(250), suspects: ["03"] }),
-    pause(200, undefined, "01"),
-    event("a", "circuit_reset", { time: earlier(150), generation: 2 }),
-    { ...pause(20, -60), generation: 2 },
-  ];
-  const found = suspensions(events, NOW).map(({ from, to, client }) => [client.session, (NOW - from) / 1_000, (NOW - to) / 1_000]);
-  assert.deepEqual(found, [["01", 300, 270], ["02", 289, 270], ["01", 200, 150], ["", 20, 0]]);
-});
-
 test("an event names its suspended clients, and else a client with that session does", () => {
   const stored = [{ session: "01", service: "shop", host: "web-1" }, { session: "02" }];
   const clients = /** @type {any[]} */ ([{ sessions: ["01", "02"], service: "", host: "", address: "10.0.0.2" }]);
@@ -463,7 +434,13 @@ test("a problem that several nodes list appears once", () => {
   const problems = [{ kind: "webhook_failing", subject: "pager", message: "500" }, { kind: "backup_failing", subject: "", message: "full" }];
   const nodes = /** @type {any[]} */ ([{ node_id: 1, status: { problems } }, { node_id: 2, status: { problems } }, { node_id: 3 }, { node_id: 4, status: {} }]);
   const expected = ["Webhook pager fails", "Backups of node 1 fail", "Backups of node 2 fail", "Node 3 does not answer"];
-  assert.deepEqual(problemsOf(nodes).map(({ summary }) => summary), expected);
+  assert.deepEqual(problemsOf({ nodes, contact: "current" }).map(({ summary }) => summary), expected);
+});
+
+test("a leader without the others is no stalled cluster", () => {
+  const nodes = /** @type {any[]} */ ([{ node_id: 1, status: { problems: [{ kind: "stalled", subject: "", message: "" }] } }]);
+  const counts = /** @type {const} */ (["stalled", "no_majority", "cut_off"]).map((contact) => problemsOf({ nodes, contact }).length);
+  assert.deepEqual(counts, [1, 0, 0]);
 });
 
 test("a value says who has set it, and what it hides", () => {
@@ -591,10 +568,15 @@ test("a stall is neither a time without calls nor a peak", () => {
   assert.equal(stalledTraffic(calls, []).calls_per_second, 99);
 });
 
-test("a change is worth a try in a stalled cluster, but not without a majority", () => {
-  const stalled = { problems: [{ kind: "stalled" }] };
-  const holds = (/** @type {any[]} */ ...all) => isOnlyStalled(all.map((status, i) => ({ node_id: i, client_address: "", voter: i < 3, status })));
-  assert.deepEqual([holds(stalled, {}, undefined), holds(stalled, undefined, undefined, {}), holds({}, {}, {})], [true, false, false]);
+test("a refusal about no field of the form stays as it is", () => {
+  const labelOf = (/** @type {string} */ name) => (name === "window" ? "Window" : undefined);
+  assert.equal(reworded("policy.window is 1 calls, must be 2 ..= 100000 calls", labelOf), "Window: it is 1 calls, but must be from 2 to 100000 calls.");
+  for (const text of ["policy.ramp_min is 2, must be more than 0, and at most 1", "This node does not answer."]) assert.equal(reworded(text, labelOf), text);
+});
+
+test("the scopes of a token are names or prefixes", () => {
+  const sees = (/** @type {string[]} */ ...scopes) => [undefined, "shop", "shop-eu", "a*"].map((scope) => Number(maySee({ name: "t", role: "observe", scopes }, { scope, identifier: "x" }))).join("");
+  assert.deepEqual([sees(), sees("shop"), sees("shop-*", ""), sees("*"), sees("a\\*")], ["1111", "0100", "1010", "0111", "0001"]);
 });
 
 test("a change of kept settings is no change of a registered circuit", () => {
