@@ -1,6 +1,7 @@
 """Rules that a JSON schema cannot express. Valid requests follow them."""
 
 import itertools
+import time
 from collections.abc import Iterator
 from typing import Any
 
@@ -53,6 +54,11 @@ def before_call(
     query.pop("page_token", None)
     if str(query.get("consistency", "")).startswith("at_least"):
         del query["consistency"]
+    # Tenths need a range of at most an hour, and no history begins over 366 days ago.
+    if "tenths" in query:
+        query["length_ms"] = 3_600_000
+    if "from_ms" in query:
+        query["from_ms"] = max(int(query["from_ms"]), int(1000 * time.time()) - 60_000)
     # The limit of a key is in bytes, but a schema counts characters.
     for name in list(query):
         if len(name.partition("[")[2].removesuffix("]").encode()) > 64:
