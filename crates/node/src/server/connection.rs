@@ -224,6 +224,16 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+        ready!(Pin::new(&mut self.stream).poll_shutdown(cx))?;
+        // A client of HTTP/2 confirms what it reads. A closed socket would answer that with a
+        // reset, which discards the rest of the response. So wait until the client has closed.
+        let is_http2 = self.protocol == DetectedProtocol::Http2;
+        let mut is_read = is_http2 && self.exchanges.is_evicted() && self.exchanges.may_be_responding();
+        let mut ignored = [0; 1024];
+        while is_read {
+            let mut sent = ReadBuf::new(&mut ignored);
+            is_read = ready!(self.as_mut().poll_read(cx, &mut sent)).is_ok() && !sent.filled().is_empty();
+        }
+        Poll::Ready(Ok(()))
     }
 }

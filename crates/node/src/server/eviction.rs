@@ -1,6 +1,6 @@
 //! Makes room on a full node: the connection that has been idle for longest is closed.
 //!
-//! A connection with a request or a stream is never chosen. The chosen one
+//! A connection with a request, a stream or an unwritten response is never chosen. The chosen one
 //! [closes gracefully](super::graceful), because its client can still be reading a response.
 
 use std::sync::{Arc, Weak};

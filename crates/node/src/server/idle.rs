@@ -40,8 +40,11 @@ const IDLE_IF_OFTEN_USED: Duration = Duration::from_secs(5);
 pub(super) struct Exchanges {
     begun: AtomicU64,
     ended: AtomicU64,
+    /// The parts of responses that hyper has taken, and not written yet. It takes a whole response
+    /// at once, however slowly the client reads.
+    unwritten: AtomicU64,
     opened_at: Instant,
-    /// The milliseconds from `opened_at` to the end of the last exchange.
+    /// The milliseconds from `opened_at` to the end of the last exchange, or of its writing.
     ended_after_ms: AtomicU64,
     is_asked_to_close: AtomicBool,
     is_evicted: AtomicBool,
@@ -58,6 +61,7 @@ impl Exchanges {
         Self {
             begun: AtomicU64::new(0),
             ended: AtomicU64::new(0),
+            unwritten: AtomicU64::new(0),
             opened_at: Instant::now(),
             ended_after_ms: AtomicU64::new(0),
             is_asked_to_close: AtomicBool::new(false),
@@ -68,17 +72,28 @@ impl Exchanges {
         }
     }
 
-    /// Since when the connection has had neither a request nor a stream. `None`: it is in use.
+    /// Since when the connection has had no request, response or stream. `None`: it is in use.
     /// An evicted connection is not idle, because it has no slot to give.
     pub(super) fn idle_since(&self) -> Option<Instant> {
-        let ended = self.ended.load(Relaxed);
+        if self.is_in_use() {
+            return None;
+        }
         let since = self.opened_at + Duration::from_millis(self.ended_after_ms.load(Relaxed));
-        let least = match ended {
+        let least = match self.ended.load(Relaxed) {
             0 => IDLE_IF_UNUSED,
             1 | 2 => IDLE_IF_SELDOM_USED,
             _ => IDLE_IF_OFTEN_USED,
         };
-        (self.begun.load(Relaxed) == ended && since.elapsed() >= least && !self.is_evicted()).then_some(since)
+        (since.elapsed() >= least && !self.is_evicted()).then_some(since)
+    }
+
+    fn is_in_use(&self) -> bool {
+        self.begun.load(Relaxed) != self.ended.load(Relaxed) || self.unwritten.load(Relaxed) > 0
+    }
+
+    fn note_use(&self) {
+        let age_ms = self.opened_at.elapsed().as_millis() as u64;
+        self.ended_after_ms.store(age_ms, Relaxed);
     }
 
     /// The connection closes, unless its client sends something first.
@@ -115,10 +130,9 @@ impl Exchanges {
         self.is_evicted.load(Relaxed)
     }
 
-    /// Whether a response runs, or can still be on its way to a slow client. An exchange ends when
-    /// hyper has the whole response, which it buffers.
+    /// Whether a response runs, or can still be in the buffers of the operating system.
     pub(super) fn may_be_responding(&self) -> bool {
-        self.has_large_response.load(Relaxed) || self.begun.load(Relaxed) != self.ended.load(Relaxed)
+        self.has_large_response.load(Relaxed) || self.is_in_use()
     }
 
     pub(super) fn begin(self: &Arc<Self>) -> Exchange {
@@ -142,16 +156,41 @@ impl Exchange {
             body,
             bytes: 0,
             exchange: self,
-            _stream: stream,
+            stream,
         })
     }
 }
 
 impl Drop for Exchange {
     fn drop(&mut self) {
-        let age_ms = self.0.opened_at.elapsed().as_millis() as u64;
-        self.0.ended_after_ms.store(age_ms, Relaxed);
+        self.0.note_use();
         self.0.ended.fetch_add(1, Relaxed);
+    }
+}
+
+/// A part of a response, which keeps its connection in use. hyper drops it when it is written.
+struct Unwritten {
+    data: Bytes,
+    exchanges: Arc<Exchanges>,
+}
+
+impl Unwritten {
+    fn track(data: Bytes, exchanges: Arc<Exchanges>) -> Bytes {
+        exchanges.unwritten.fetch_add(1, Relaxed);
+        Bytes::from_owner(Self { data, exchanges })
+    }
+}
+
+impl AsRef<[u8]> for Unwritten {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+impl Drop for Unwritten {
+    fn drop(&mut self) {
+        self.exchanges.note_use();
+        self.exchanges.unwritten.fetch_sub(1, Relaxed);
     }
 }
 
@@ -160,7 +199,7 @@ struct ResponseBody {
     /// The data so far.
     bytes: usize,
     exchange: Exchange,
-    _stream: Option<StreamGuard>,
+    stream: Option<StreamGuard>,
 }
 
 impl http_body::Body for ResponseBody {
@@ -178,7 +217,11 @@ impl http_body::Body for ResponseBody {
                 self.exchange.0.has_large_response.store(true, Relaxed);
             }
         }
-        polled
+        // The exchange of a stream lasts, and `backpressure` follows its writes.
+        if self.stream.is_some() {
+            return polled;
+        }
+        polled.map_ok(|frame| frame.map_data(|data| Unwritten::track(data, self.exchange.0.clone())))
     }
 
     fn is_end_stream(&self) -> bool {

@@ -80,10 +80,9 @@ async fn narrow_connection(
     (sender, tokio::spawn(connection))
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_evicted_connection_finishes_its_response_and_ends_with_goaway() {
-    let cluster = TestCluster::start_with(&[("limits.max_connections", "1")]).await;
-    let address = cluster.address(0);
+/// A node whose list of 100 circuits is a large response.
+async fn with_long_list(max_connections: &str) -> TestCluster {
+    let cluster = TestCluster::start_with(&[("limits.max_connections", max_connections)]).await;
     let register = |number: usize| {
         let request = v1::RegisterRequest {
             name: Some(name(&format!("{number:x>200}"))),
@@ -98,7 +97,13 @@ async fn an_evicted_connection_finishes_its_response_and_ends_with_goaway() {
         .propose_all((0..100).map(register).collect(), deadline)
         .await;
     assert!(registered.iter().all(Result::is_ok));
+    cluster
+}
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connection_gives_its_place_only_after_its_response_and_ends_with_goaway() {
+    let cluster = with_long_list("1").await;
+    let address = cluster.address(0);
     let (mut body, connection, _sender) = within("the list begins", async {
         loop {
             let (mut sender, connection) = narrow_connection(address).await;
@@ -120,10 +125,10 @@ async fn an_evicted_connection_finishes_its_response_and_ends_with_goaway() {
         }
     })
     .await;
-    let (_newcomer, head) = admitted(address, "/v1/client/sync", "{}").await;
-    assert!(head.starts_with("HTTP/1.1 200"), "{head}");
-    // Longer than the time for a client that has no response to read.
-    sleep(Duration::from_millis(1200)).await;
+    // Longer than the time after which a connection without a response is idle.
+    sleep(Duration::from_millis(500)).await;
+    let newcomer = post(address, "/v1/client/sync", "{}").await;
+    assert!(newcomer.is_none_or(|(_, head)| head.starts_with("HTTP/1.1 503")));
 
     let mut list = Vec::new();
     while let Some(part) = within("the next part", body.data()).await {
@@ -133,8 +138,67 @@ async fn an_evicted_connection_finishes_its_response_and_ends_with_goaway() {
     }
     let list: serde_json::Value = serde_json::from_slice(&list).unwrap();
     assert_eq!(list["circuits"].as_array().unwrap().len(), 100);
+    let (_newcomer, head) = admitted(address, "/v1/client/sync", "{}").await;
+    assert!(head.starts_with("HTTP/1.1 200"), "{head}");
     within("the connection ends", connection).await.unwrap().unwrap();
     let page = metrics::scrape(address).await.unwrap();
     assert!(metrics::value(&page, r#"brama_connections_refused_total{reason="evicted"}"#) >= Some(1.0));
+    cluster.stop().await;
+}
+
+/// A frame of HTTP/2.
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let length = (payload.len() as u32).to_be_bytes();
+    [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+/// A reset would discard what a slow client has not read yet.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_evicted_connection_is_not_reset_while_its_client_confirms_a_response() {
+    const HEADERS: u8 = 1;
+    const SETTINGS: u8 = 4;
+    const PING: u8 = 6;
+    const WINDOW_UPDATE: u8 = 8;
+    let cluster = with_long_list("4").await;
+    let address = cluster.address(0);
+    let mut client = TcpStream::connect(address).await.unwrap();
+    let more_window = |stream| frame(WINDOW_UPDATE, 0, stream, &(1_u32 << 24).to_be_bytes());
+    let request = [
+        b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(),
+        frame(SETTINGS, 0, 0, &[]),
+        // GET, http, the path and the authority.
+        frame(HEADERS, 5, 1, b"\x82\x86\x04\x0c/v1/circuits\x01\x09localhost"),
+        more_window(0),
+        more_window(1),
+    ];
+    client.write_all(&request.concat()).await.unwrap();
+    let newcomers = async {
+        let mut kept = Vec::new();
+        loop {
+            sleep(Duration::from_millis(100)).await;
+            kept.push(post(address, "/v1/circuits", "{").await);
+        }
+    };
+    let reads_to_end = async {
+        let (mut head, mut bytes) = ([0; 9], 0);
+        while client.read_exact(&mut head).await.is_ok() {
+            let mut payload = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
+            bytes += client.read_exact(&mut payload).await.unwrap();
+            if head[3] == PING {
+                client.write_all(&frame(PING, 1, 0, &payload)).await.unwrap();
+            }
+        }
+        bytes
+    };
+    let bytes = tokio::select! {
+        bytes = within("the eviction", reads_to_end) => bytes,
+        () = newcomers => unreachable!(),
+    };
+    assert!(bytes > 20_000, "{bytes}");
+    for _ in 0..3 {
+        client.write_all(&more_window(0)).await.expect("no reset");
+        sleep(Duration::from_millis(50)).await;
+    }
+    drop(client);
     cluster.stop().await;
 }
