@@ -175,6 +175,9 @@ mod harm;
 mod circuit;
 mod controller;
 
+// What a full table of circuits gives up.
+pub mod room;
+
 pub use controller::Controller;
 pub use reason::{Explained, Reason, Rule};
 pub use tuning::Tuning;

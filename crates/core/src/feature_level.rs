@@ -159,6 +159,10 @@ impl FeatureLevel {
     ///   operator has registered then stays, as set by hand.
     /// - A circuit counts the successes that were responses with a 4xx, and they are no regular
     ///   successes.
+    /// - The cluster knows which service has registered a circuit. A full table gives up the
+    ///   circuits that the leader has [offered](crate::command::offer::Offer).
+    /// - An incident that began with a limit names an outage once its shedding does.
+    /// - The first failure of a closed circuit drops a reason from before the closing.
     pub const FOURTEENTH: Self = Self(14);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::FOURTEENTH;
@@ -328,6 +332,12 @@ features! {
     follows_by_default: FOURTEENTH,
     /// Reports say which successes were responses with a 4xx.
     counts_client_errors: FOURTEENTH,
+    /// Circuits have services, and the leader can offer circuits to a full table.
+    offers_circuits: FOURTEENTH,
+    /// A limit or a stop that turns out to be an outage becomes one for its incident too.
+    names_later_outages: FOURTEENTH,
+    /// The reason of a closing, or of an earlier outage, does not explain later failures.
+    drops_old_reasons: FOURTEENTH,
 }
 
 impl Default for FeatureLevel {

@@ -55,7 +55,7 @@ use crate::tasks::backups::Schedule;
 use crate::tasks::controller::Control;
 use crate::tasks::departures::Departures;
 use crate::tasks::rollouts::Rollouts;
-use crate::tasks::{timers, webhooks};
+use crate::tasks::{room, timers, webhooks};
 use crate::{DESCRIPTORS, backup};
 
 /// The time between two runs of the health checks: while the node is ready, and while it is not.
@@ -337,6 +337,8 @@ impl Node {
         node.spawn_monitor("rollouts", rollouts.follow());
         node.spawn_monitor("controller's memory", remember);
         node.spawn_monitor("departures", departures.follow());
+        node.spawn_monitor("offers", room::offer_circuits(replica.clone()));
+        node.spawn_monitor("full table", room::warn_of_full_table(replica.clone()));
         node.spawn_monitor("changed CA", security.clone().follow_changed_ca(replica.clone()));
         node.spawn_monitor("certificates", security.follow_files(node.stop_monitors.clone()));
         node.spawn_monitor("history repair", history.run(node.stop_monitors.clone()));

@@ -18,6 +18,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use brama_core::command::offer::Offer;
 use brama_core::command::reply::Reply;
 use brama_core::command::{ClusterId, Due};
 use brama_core::controller::decision::Decision;
@@ -257,6 +258,16 @@ impl Replica {
             .proposer
             .propose_as_leader(term, Command::Decide { term, decisions })
             .await
+    }
+
+    /// Names the circuits that a full table gives up, under the conditions of
+    /// [`Replica::expire_timers`].
+    ///
+    /// # Errors
+    /// [`ProposeError`]. The offer may be applied or not.
+    pub async fn offer(&self, term: u64, offer: Offer) -> Result<(), ProposeError> {
+        let command = Command::Offer(Box::new(offer));
+        self.parts.proposer.propose_as_leader(term, command).await
     }
 
     /// Waits until the local state contains everything that any node acknowledged before this call.

@@ -12,6 +12,7 @@ mod memory;
 mod outage;
 mod pages;
 mod returns;
+mod room;
 mod search;
 mod single_client;
 #[allow(unreachable_pub, reason = "it is public in the harness")]

@@ -108,6 +108,9 @@ impl Circuit {
         let reason = item.reason.as_ref();
         self.active_at = rules.now;
         self.count_client_errors(summary, more.as_ref(), rules.now);
+        if summary.failures > 0 && rules.level.drops_old_reasons() {
+            self.drop_old_reason(item);
+        }
         self.add_to_totals(summary, reason, rules.now);
         let failures = more
             .as_ref()
@@ -260,6 +263,15 @@ impl Circuit {
         (self.client_errors())
             .map_or(self.last_success_at, |totals| totals.served_at)
             .get()
+    }
+
+    /// Before the first failure since the closing. An operator's note would otherwise become the
+    /// reason of the next incident. A late failure belongs to the earlier time.
+    fn drop_old_reason(&mut self, item: &ReportItem) {
+        let is_late = item.permit.is_some() || item.generation.is_some_and(|own| own != self.generation);
+        if self.state == State::Closed && !is_late && self.last_failure_at.get() < Some(self.changed_at) {
+            self.last_reason = None;
+        }
     }
 
     fn add_to_totals(&mut self, summary: &Summary, reason: Option<&Arc<str>>, now: ClusterTime) {

@@ -9,7 +9,7 @@ use super::Circuit;
 use crate::event::incident::{BEFORE_INCIDENT_MS, Ending, Incident, LimitEffect, OngoingIncident, Trigger};
 use crate::event::{Cause, Event, EventSubkind, RuleKind};
 use crate::feature_level::FeatureLevel;
-use crate::status::shedding::SheddingCause;
+use crate::status::shedding::{Shedding, SheddingCause};
 use crate::status::state::StateName;
 use crate::types::ids::Name;
 use crate::types::time::ClusterTime;
@@ -165,8 +165,31 @@ impl Circuit {
                 let failures = failures.max(trigger.failures());
                 Some(self.begin_incident(event, trigger, None, failures))
             }
+            (Some(_), true) if level.names_later_outages() => {
+                let outage = shedding.filter(|shedding| shedding.cause == SheddingCause::Outage)?;
+                self.name_outage(*outage, event);
+                None
+            }
             _ => None,
         }
+    }
+
+    /// Makes an outage the cause of an incident that began as an overload or with a rate limit. It
+    /// keeps its id and its start, so no pager rings again.
+    fn name_outage(&mut self, outage: Shedding, event: &Event) {
+        let code = self.recent_code(event.time);
+        self.change_controls(|controls| {
+            let for_webhooks = controls.outages.iter_mut().map(|outage| &mut outage.first);
+            for ongoing in controls.incident.iter_mut().chain(for_webhooks) {
+                if matches!(ongoing.at_start.trigger, Trigger::Shedding(first) if first.cause != outage.cause)
+                {
+                    let incident = &mut Arc::make_mut(ongoing).at_start;
+                    incident.trigger = Trigger::Shedding(outage);
+                    incident.reason.clone_from(&event.reason);
+                    incident.code.clone_from(&code);
+                }
+            }
+        });
     }
 
     /// Begins an incident with this event. `failures`: those that have caused it.

@@ -117,7 +117,8 @@ pub enum Trigger {
     /// The circuit opened below feature level 7. The incident begins with its next opening.
     #[default]
     Unknown,
-    /// The circuit has begun to shed calls like this.
+    /// The circuit has begun to shed calls like this. From feature level 14 on, a later outage
+    /// replaces another cause.
     Shedding(Shedding),
     /// Suspensions reject most calls of the fleet, or of [`Incident::service`].
     Suspension(SuspendedFleet),

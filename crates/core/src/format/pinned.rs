@@ -299,6 +299,7 @@ fn every_variant_is_pinned() {
     check::<Command>(
         with_ninth()
             .chain(twelfth::batch().commands)
+            .chain(fourteenth::batch().commands)
             .chain(layers.commands.clone()),
     );
     check::<crate::policy::layers::Target>(&layers.commands);

@@ -3,7 +3,7 @@
 //! ```text
 //! magic (8) · version (4) · feature level (4)
 //!   · head · profiles · tokens · webhooks · entries · kept settings
-//!   · circuits · sessions · events · xxh3 (8)
+//!   · answers · services · circuits · sessions · events · xxh3 (8)
 //! ```
 //!
 //! Numbers in parentheses are sizes in bytes. All integers are big-endian. The hash covers
@@ -27,6 +27,7 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::access::Tokens;
 use crate::circuit::Circuit;
 use crate::command::Bootstrap;
+use crate::command::offer::Offer;
 use crate::event::Event;
 use crate::event::event_log::EventLog;
 use crate::feature_level::{self, FeatureLevel};
@@ -39,7 +40,7 @@ use crate::tables::name_index::NameIndex;
 use crate::tables::policy_interner::PolicyInterner;
 use crate::tables::profile_table::Profiles;
 use crate::tables::session::Session;
-use crate::types::ids::{CircuitId, ClusterId};
+use crate::types::ids::{CircuitId, ClusterId, Name};
 use crate::types::stalls::Stalls;
 use crate::types::time::ClusterTime;
 use crate::webhook::Webhooks;
@@ -134,6 +135,10 @@ struct Head {
     answers: u64,
     #[serde(with = "crate::feature_level::since_14")]
     lineage: Option<ClusterId>,
+    #[serde(with = "crate::feature_level::since_14")]
+    services: u64,
+    #[serde(with = "crate::feature_level::since_14")]
+    offer: Arc<Offer>,
 }
 
 impl Frozen {
@@ -189,6 +194,8 @@ impl Frozen {
             stalls: state.stalls.clone(),
             answers: state.answers.iter().len() as u64,
             lineage: state.lineage,
+            services: state.services.iter().len() as u64,
+            offer: state.offer.clone(),
         };
         write_record(&mut out, level, &head)?;
         for profile in state.profiles.iter() {
@@ -208,6 +215,9 @@ impl Frozen {
         }
         for answers in state.answers.iter() {
             write_record(&mut out, level, &answers)?;
+        }
+        for service in state.services.iter() {
+            write_record(&mut out, level, &service)?;
         }
         for (id, circuit) in circuits.iter() {
             write_record(&mut out, level, &(id, &**circuit))?;
@@ -247,6 +257,7 @@ impl Frozen {
             bulk: head.bulk,
             stalls: head.stalls,
             lineage: head.lineage,
+            offer: head.offer,
             ..ClusterState::default()
         };
         let mut profiles = Vec::new();
@@ -284,6 +295,10 @@ impl Frozen {
         for _ in 0..head.answers {
             let (name, answers) = read_record(&mut input, level)?;
             state.answers.insert(&name, answers);
+        }
+        for _ in 0..head.services {
+            let (id, service): (CircuitId, Name) = read_record(&mut input, level)?;
+            state.services.insert(id, &service);
         }
         let mut circuits = Circuits::restore(head.next_circuit, head.generation_floor);
         let mut policies = PolicyInterner::default();

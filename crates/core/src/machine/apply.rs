@@ -122,6 +122,10 @@ impl Machine {
                 self.resume(*since);
                 Ok(Reply::Done)
             }
+            Command::Offer(offer) => {
+                self.state.offer = Arc::new((**offer).clone());
+                Ok(Reply::Done)
+            }
             Command::SetMode(set_mode) => self.set_mode(set_mode),
             Command::Bulk(bulk) => self.start_bulk(bulk),
             Command::PutProfile(put) => self.put_profile(put),

@@ -63,6 +63,7 @@ commands! {
     Apply = "apply",
     Decide = "decide",
     Resume = "resume",
+    Offer = "offer",
 }
 
 /// Results of report items.

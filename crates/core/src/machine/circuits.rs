@@ -52,6 +52,7 @@ impl Machine {
         let Some(circuit) = self.circuits.remove(id) else {
             return;
         };
+        self.state.services.remove(id);
         self.changed.push(id);
         let event = Event {
             new_state: None,

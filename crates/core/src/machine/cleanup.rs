@@ -4,6 +4,7 @@
 //! | --- | --- | --- |
 //! | closed, without failures, and from level 13 without an incident | its own threshold | 1 |
 //! | closed, without an incident | its own threshold, if a new one needs its place | 11 |
+//! | closed, without settings | any time, if it is [offered](super::offers) for a new one | 14 |
 //! | any other | the longer threshold, counted at most from the upgrade | 11 |
 //! | with a mode, a manual opening, or an opening without an end | never | |
 //!
@@ -13,6 +14,7 @@
 
 use super::{Machine, PolicyResolver};
 use crate::circuit::{Circuit, State};
+use crate::command::Caller;
 use crate::command::reply::Refusal;
 use crate::event::{Cause, Event, EventKind};
 use crate::limits::MAX_FIRE;
@@ -22,6 +24,16 @@ use crate::types::time::ClusterTime;
 
 /// How often in the longer threshold a rejected request for a permit is written to the log.
 const USES_PER_THRESHOLD: u64 = 1000;
+
+/// The place for a new circuit.
+pub(super) enum Room {
+    /// No circuit must leave.
+    Free,
+    /// That of a circuit which is idle beyond its threshold.
+    Idle(CircuitId),
+    /// That of a circuit which the leader has offered.
+    Offered(CircuitId),
+}
 
 impl Machine {
     pub(super) fn cleanup_due(&self) -> Option<ClusterTime> {
@@ -116,7 +128,7 @@ impl Machine {
     /// Checks whether another circuit can be registered at `now`, and returns the one that must
     /// give its place for that. A full table that has not built its index refuses only if it is
     /// certain, and names no circuit.
-    pub(super) fn check_circuit_limit(&self, now: ClusterTime) -> Result<Option<CircuitId>, Refusal> {
+    fn check_circuit_limit(&self, now: ClusterTime) -> Result<Option<CircuitId>, Refusal> {
         if !self.is_full() {
             return Ok(None);
         }
@@ -138,12 +150,20 @@ impl Machine {
             .transpose()
     }
 
-    /// As [`Machine::check_circuit_limit`], with the same result on all nodes.
-    pub(super) fn find_room(&mut self) -> Result<Option<CircuitId>, Refusal> {
-        if self.check_circuit_limit(self.state.time)?.is_none() && self.is_full() {
+    /// As [`Machine::check_circuit_limit`], and an offered circuit can give its place too.
+    pub(super) fn check_room(&self, caller: &Caller, now: ClusterTime) -> Result<Room, Refusal> {
+        match self.check_circuit_limit(now) {
+            Ok(idle) => Ok(idle.map_or(Room::Free, Room::Idle)),
+            Err(full) => self.offered_to(caller).map(Room::Offered).ok_or(full),
+        }
+    }
+
+    /// As [`Machine::check_room`], with the same result on all nodes.
+    pub(super) fn find_room(&mut self, caller: &Caller) -> Result<Room, Refusal> {
+        if matches!(self.check_circuit_limit(self.state.time), Ok(None)) && self.is_full() {
             self.circuits.build_idle_index();
         }
-        self.check_circuit_limit(self.state.time)
+        self.check_room(caller, self.state.time)
     }
 
     /// Whether a request for a permit must go through the log even if it will be rejected. It then

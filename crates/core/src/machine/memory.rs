@@ -12,7 +12,7 @@ impl Machine {
         (self.circuits.get(id)).map_or_else(Memory::default, |circuit| self.memory_of(circuit))
     }
 
-    fn memory_of(&self, circuit: &Circuit) -> Memory {
+    pub(super) fn memory_of(&self, circuit: &Circuit) -> Memory {
         match circuit.controlled().map(|fleet| &fleet.memory) {
             Some(own) if *own != Memory::default() => own.clone(),
             _ => Memory {

@@ -46,11 +46,11 @@ impl Machine {
         match command {
             Command::Register(register) if self.circuits.id(&register.name).is_none() => {
                 self.check_token_limit(&register.caller)?;
-                self.check_circuit_limit(now).map(drop)
+                self.check_room(&register.caller, now).map(drop)
             }
             Command::Declare(declare) if self.circuits.id(&declare.register.name).is_none() => {
                 self.check_token_limit(&declare.register.caller)?;
-                self.check_circuit_limit(now).map(drop)
+                self.check_room(&declare.register.caller, now).map(drop)
             }
             Command::Report(batch) => match &batch.session {
                 Some(stamp) if stamp.sequence == 1 && !self.state.sessions.contains_key(&stamp.id) => {

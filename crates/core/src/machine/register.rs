@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::Machine;
+use super::cleanup::Room;
 use super::deployments::with_operator_values;
 use super::kept_settings::FirstSettings;
 use crate::circuit::policy_source::PolicySource;
@@ -68,7 +69,7 @@ impl Machine {
         declarer: Option<Declarer>,
     ) -> Result<CircuitId, Refusal> {
         self.check_token_limit(&register.caller)?;
-        let displaced = self.find_room()?;
+        let room = self.find_room(&register.caller)?;
         self.finish_bulks_for(&register.name);
         let kept = self.state.kept.get(&register.name).cloned();
         let mut kept = kept.unwrap_or_default();
@@ -87,8 +88,10 @@ impl Machine {
         let profile = self.state.profiles.find(&register.name, &first.metadata);
         self.check_overrides(profile, &Policy::default(), &register.policy)?;
         self.state.kept.remove(&register.name);
-        if let Some(id) = displaced {
-            self.remove_unused(id);
+        match room {
+            Room::Free => {}
+            Room::Idle(id) => self.remove_unused(id),
+            Room::Offered(id) => self.give_up(id),
         }
         if self.circuits.is_empty() {
             self.state.sweeps.oldest_circuit_activity = self.state.time;
@@ -114,6 +117,9 @@ impl Machine {
         };
         self.events().record(event, Some(&mut circuit));
         let id = self.circuits.insert(circuit);
+        if self.state.feature_level.offers_circuits() {
+            self.state.services.insert(id, register.caller.service());
+        }
         self.changed.push(id);
         Ok(id)
     }

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::Tokens;
 use crate::circuit::Circuit;
 use crate::command::Bootstrap;
+use crate::command::offer::Offer;
 use crate::event::event_log::EventLog;
 use crate::feature_level::FeatureLevel;
 use crate::limits::Limits;
@@ -16,6 +17,7 @@ use crate::tables::bulk_queue::BulkQueue;
 use crate::tables::entry_table::EntryTable;
 use crate::tables::kept_table::KeptTable;
 use crate::tables::profile_table::Profiles;
+use crate::tables::service_table::ServiceTable;
 use crate::tables::session_table::SessionTable;
 use crate::types::ids::{CircuitId, ClusterId};
 use crate::types::stalls::Stalls;
@@ -39,6 +41,9 @@ pub(crate) struct ClusterState {
     pub(crate) entries: EntryTable,
     pub(crate) kept: KeptTable,
     pub(crate) answers: AnswersTable,
+    pub(crate) services: ServiceTable,
+    /// What is left of the last offer.
+    pub(crate) offer: Arc<Offer>,
     pub(crate) stalls: Arc<Stalls>,
     pub(crate) tokens: Arc<Tokens>,
     pub(crate) webhooks: Webhooks,

@@ -12,6 +12,7 @@ pub(crate) mod name_index;
 pub(crate) mod policy_interner;
 pub(crate) mod profile_table;
 pub(crate) mod scope_counts;
+pub(crate) mod service_table;
 pub(crate) mod session;
 pub(crate) mod session_table;
 pub(crate) mod timers;

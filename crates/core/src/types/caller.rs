@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// Who sent a request. It is shown in events. Only its verified token decides something: whether
-/// a limit of circuits applies.
+/// Who sent a request. It is shown in events. Its verified token decides whether a limit of
+/// circuits applies, and its service which places of a full table it can take.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
     /// A person or a program, e.g. `alice`. At most 255 bytes.
@@ -22,6 +22,18 @@ impl Caller {
     /// The name of the token that a node has verified.
     pub(crate) fn token(&self) -> Option<&str> {
         self.actor.as_deref().filter(|_| self.verified)?.split(' ').next()
+    }
+
+    /// The actor that the caller states, or else its token. A client states its service there.
+    /// Empty if there is neither.
+    pub(crate) fn service(&self) -> &str {
+        let actor = self.actor.as_deref().unwrap_or_default();
+        // A node writes a verified actor as `token (stated)`, and can cut its end.
+        match actor.split_once(" (").filter(|_| self.verified) {
+            Some((token, ")")) => token,
+            Some((_, stated)) => stated.strip_suffix(')').unwrap_or(stated),
+            None => actor,
+        }
     }
 }
 

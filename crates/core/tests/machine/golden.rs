@@ -50,10 +50,12 @@ scripts! {
     newest in "scripts":
     a_closed_circuit_has_a_grace_period
     a_full_table_gives_up_idle_circuits
+    a_full_table_gives_up_offered_circuits
     a_rate_holds_without_the_worst_clients
     acquire
     adaptive_rules
     added_options
+    an_overload_becomes_an_outage
     available
     batches
     bootstrap
@@ -114,6 +116,7 @@ scripts! {
     never_expires
     offline_probes
     offline_successes
+    old_reasons
     open
     open_circuit
     operators_options

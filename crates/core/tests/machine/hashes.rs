@@ -6,6 +6,7 @@ use std::time::Duration;
 use brama_core::access::{Credential, Rights};
 use brama_core::circuit::StateName;
 use brama_core::command::bulk::{Bulk, BulkAction};
+use brama_core::command::offer::Offer;
 use brama_core::command::query::ListQuery;
 use brama_core::command::{
     Bootstrap, Caller, CircuitId, Configure, CreateToken, Due, PermitId, PutProfile, RecordAction,
@@ -75,6 +76,12 @@ fn sample_machine_with(level: FeatureLevel, random: u64, change: impl Fn(Command
             register("merged", ignoring("404")),
             configure(Some("merged"), ignoring("KeyError")),
             session_report(14, 1, vec![item("merged", "F")]),
+            Command::Offer(Box::new(Offer {
+                chosen_at: START,
+                circuits: [CircuitId(1)].into(),
+                crowding: vec!["crawler".into()],
+                reserved: 1,
+            })),
         ]);
     }
     let mut machine = Machine::new();
@@ -413,8 +420,8 @@ fn the_hashes_of_a_feature_level_never_change() {
         (
             FeatureLevel::FOURTEENTH,
             15,
-            5_210_487_204_733_338_482,
-            2_073_476_919_160_286_300,
+            662_516_652_479_841_089,
+            2_200_159_829_308_042_907,
         ),
     ];
     assert_eq!(pinned.len() as u32, FeatureLevel::NEWEST.number());

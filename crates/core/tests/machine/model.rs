@@ -35,6 +35,11 @@ proptest! {
         compare_at_both_levels(&operations)?;
     }
 
+    #[test]
+    fn offers_agree_with_the_reference_model(operations in operation::full_table(80)) {
+        compare_with_restarts(FeatureLevel::NEWEST, &operations)?;
+    }
+
     /// Reports of several sessions for one circuit: finds edge cases of rates, classes and
     /// reporters.
     #[test]
@@ -262,6 +267,28 @@ fn the_operations_reach_every_rule_for_sheddings() {
         "another share has no event",
     ];
     assert_reached(FeatureLevel::NEWEST, &operation::adaptive_fleet(30), &rules);
+}
+
+#[test]
+fn the_operations_reach_every_rule_for_offers() {
+    let rules = [
+        "a place is reserved",
+        "an offered circuit gives its place",
+        "an offered circuit has settings",
+        "an offered circuit is in trouble",
+        "an offered circuit was used",
+    ];
+    let (mut runner, mut reached) = (TestRunner::deterministic(), Vec::new());
+    for _ in 0..size(40, 200) {
+        let mut pair = Pair::new(FeatureLevel::NEWEST);
+        for operation in &operation::full_table(60).new_tree(&mut runner).unwrap().current() {
+            pair.step(operation).unwrap();
+        }
+        reached.extend_from_slice(pair.reached());
+    }
+    for rule in rules {
+        assert!(reached.contains(&rule), "{rule}");
+    }
 }
 
 fn assert_reached(

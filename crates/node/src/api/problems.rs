@@ -1,5 +1,5 @@
-//! Lists a stall, the webhooks and backups that do not work, and the tokens that expire soon, for
-//! the status of a node.
+//! Lists a stall, the webhooks and backups that do not work, the tokens that expire soon, and a
+//! table that is nearly full, for the status of a node.
 
 use brama_core::webhook::Webhook;
 use brama_proto::convert::timestamp;
@@ -7,6 +7,7 @@ use brama_proto::v1;
 
 use super::Api;
 use crate::security::expiring_tokens::expiring_tokens;
+use crate::tasks::room;
 
 impl Api {
     /// Without a majority this lists no webhooks, because their state can be out of date.
@@ -29,6 +30,7 @@ impl Api {
             .chain(webhooks)
             .chain(backup)
             .chain(tokens)
+            .chain(self.replica.read(room::problem))
             .collect()
     }
 }

@@ -14,6 +14,7 @@ mod elixir_defects;
 mod errors;
 mod fleet;
 mod full_node;
+mod full_table;
 mod http;
 mod http_clients;
 mod http_examples;

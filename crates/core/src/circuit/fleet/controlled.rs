@@ -207,7 +207,7 @@ impl Circuit {
 
     /// Whether deciding clients are suspended. With the rules of level 8, that counts only while
     /// such clients still use the circuit.
-    pub(in crate::circuit) fn has_suspensions(&self, now: ClusterTime) -> bool {
+    pub(crate) fn has_suspensions(&self, now: ClusterTime) -> bool {
         self.fleet().is_some_and(|fleet| fleet.suspended_count() > 0)
             && self.fleet_8().is_none_or(|fleet| fleet.is_active(now))
     }

@@ -206,9 +206,14 @@ impl Circuit {
             fleet.probe_order = None;
         }
         let stops = shed.is_stopped && !was_stopped;
+        let was_overload = before.is_some_and(|before| before.cause == SheddingCause::Overload);
         // `outage` keeps the incident open after a stop, until the dependency answers. An
         // overloaded dependency answers already, so it needs none.
-        let has_new_cause = (fleet.outage.as_ref()).is_some_and(|last| last.cause != shed.shedding.cause);
+        let has_new_cause = match &fleet.outage {
+            Some(last) => last.cause != shed.shedding.cause,
+            // The stop has begun as an overload. Any other one has had its answer.
+            None => was_overload && shed.is_stopped && rules.level.names_later_outages(),
+        };
         if shed.shedding.cause == SheddingCause::Overload {
             fleet.outage = None;
         } else if (stops || has_new_cause) && rules.level.outages_await_success() {

@@ -1,7 +1,10 @@
 //! Values that feature level 14 has added.
 
 use super::{TIME, name};
-use crate::command::{Batch, Bootstrap, Command, Configure, Declare, Register, ReportBatch, ReportItem};
+use crate::command::offer::Offer;
+use crate::command::{
+    Batch, Bootstrap, Caller, Command, Configure, Declare, Register, ReportBatch, ReportItem,
+};
 use crate::controller::decision::{Action, Decision};
 use crate::event::incident::Trigger;
 use crate::policy::deployment::{Claim, Process};
@@ -27,6 +30,10 @@ pub(super) fn batch() -> Batch {
     };
     let register = Register {
         policy: policy(ignoring("404").replacing()),
+        caller: Caller {
+            actor: Some("shop".into()),
+            ..Caller::default()
+        },
         ..Register::new(name(None, "pay"))
     };
     let configure = Configure {
@@ -78,12 +85,18 @@ pub(super) fn batch() -> Batch {
                 term: 7,
                 decisions: vec![incident],
             },
+            Command::Offer(Box::new(Offer {
+                chosen_at: TIME,
+                circuits: [CircuitId(1)].into(),
+                crowding: vec!["shop".into()],
+                reserved: 1,
+            })),
         ],
     }
 }
 
-/// A state with a lineage, and with a circuit that has rules of classes from two layers, and has
-/// got a 4xx.
+/// A state with a lineage and an offer, and with a circuit that has a service, rules of classes
+/// from two layers, and has got a 4xx.
 pub(super) fn snapshot() -> Vec<u8> {
     let mut machine = Machine::new();
     assert!(machine.apply(7, &batch()).iter().all(Result::is_ok));

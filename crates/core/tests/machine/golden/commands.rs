@@ -1,5 +1,6 @@
 //! The commands of scripts.
 
+use brama_core::command::offer::Offer;
 use brama_core::command::query::ListQuery;
 use brama_core::command::{
     Bootstrap, CircuitId, ClusterId, Configure, Due, IfExists, Register, Registrant, ReportBatch, ReportItem,
@@ -64,6 +65,9 @@ pub(crate) fn run(script: &mut Script, command: &str, arguments: &mut Arguments<
         "declare" | "entry" | "apply" | "layers" => layers::run(script, command, arguments),
         "decide" => decisions::run(script, arguments),
         "admits" => decisions::admits(script, arguments),
+        "incident" => decisions::incident(script, arguments),
+        "offer" => offer(script, arguments),
+        "largest_service" => Ok(format!("{:?}", script.machine.largest_service())),
         "kept" => Ok(kept(script)),
         "resume" => match script.machine.resumption(script.now(), false) {
             Some(command) => script.apply(command),
@@ -117,6 +121,21 @@ fn many(script: &mut Script, arguments: &mut Arguments<'_>) -> Result<String> {
         )?))))?;
     }
     Ok(format!("{n} registered"))
+}
+
+/// `offer a b crowding=crawler reserved=1`: the leader has chosen these circuits now.
+fn offer(script: &mut Script, arguments: &mut Arguments<'_>) -> Result<String> {
+    let mut offer = Offer {
+        chosen_at: script.now(),
+        crowding: arguments.text("crowding").map(Into::into).into_iter().collect(),
+        reserved: arguments.number("reserved")?.unwrap_or(0),
+        ..Offer::default()
+    };
+    while let Some(circuit) = arguments.next() {
+        let id = script.machine.circuit_id(&name(circuit));
+        offer.circuits.push_back(id.ok_or("not found")?);
+    }
+    script.apply(Command::Offer(offer.into()))
 }
 
 /// `kept`: the settings of removed circuits.

@@ -136,3 +136,19 @@ pub(crate) fn admits(script: &Script, arguments: &mut Arguments<'_>) -> Result<S
         None => text + ", no incident",
     })
 }
+
+/// `incident a`: why the circuit has its incident.
+pub(crate) fn incident(script: &Script, arguments: &mut Arguments<'_>) -> Result<String> {
+    let status = script.machine.status(&name(arguments.required("the circuit")?));
+    let Some(incident) = status.ok_or("not found")?.incident else {
+        return Ok("no incident".to_owned());
+    };
+    let cause = match &incident.trigger {
+        Trigger::Shedding(shedding) => shedding.cause.name(),
+        other => other.name(),
+    };
+    Ok(format!(
+        "incident #{}: {cause} reason={:?}",
+        incident.id, incident.reason
+    ))
+}

@@ -11,10 +11,12 @@ use brama_core::circuit::StateName;
 use brama_core::command::query::CircuitStatus;
 use brama_core::command::reply::{Answer, Refusal, Reply};
 use brama_core::command::{Bootstrap, ClusterId, Command, Due, ReportBatch, ReportItem, SessionStamp};
+use brama_core::event::incident::Trigger;
 use brama_core::event::{Event, EventDetails, EventKind, EventSubkind};
 use brama_core::format::snapshot::Frozen;
 use brama_core::limits::Limits;
 use brama_core::policy::{Expiry, GlobalOptions, Policy};
+use brama_core::status::shedding::SheddingCause;
 use brama_core::{FeatureLevel, Machine, Summary};
 use proptest::prelude::*;
 
@@ -247,13 +249,23 @@ impl Pair {
 
     /// Takes the incident out of a status. The model has none, but its events say when one begins.
     fn check_incident(&self, status: &mut CircuitStatus) -> Result<(), TestCaseError> {
-        let mut start = None;
+        // The event that begins it, and the one that says why.
+        let mut start: Option<(&Event, &Event)> = None;
+        let cause_in = |event: &Event| Some(event.details.as_ref()?.shedding.as_ref()?.cause);
         let events = self.model.events.iter();
         for event in events.filter(|event| event.name.as_ref() == Some(&status.name)) {
             match (kind_without_mode(event), event.subkind) {
                 (_, Some(EventSubkind::ModeChanged)) => {}
                 (EventKind::CircuitOpened, _) | (_, Some(EventSubkind::SheddingStarted)) => {
-                    start = start.or(Some(event));
+                    start = start.or(Some((event, event)));
+                }
+                (_, Some(EventSubkind::SheddingChanged)) if self.model.has_level_14 => {
+                    if let Some((_, why)) = &mut start
+                        && cause_in(why) == Some(SheddingCause::Overload)
+                        && cause_in(event) == Some(SheddingCause::Outage)
+                    {
+                        *why = event;
+                    }
                 }
                 (EventKind::CircuitClosed | EventKind::CircuitReset | EventKind::Registration, _)
                 | (_, Some(EventSubkind::SheddingEnded)) => start = None,
@@ -262,14 +274,21 @@ impl Pair {
         }
         prop_assert!(start.is_some() || status.underlying_state() == StateName::Closed);
         let has_incidents = self.machine.machine.feature_level().has_incidents();
+        let incident = status.incident.take().map(|incident| {
+            let cause = match incident.trigger {
+                Trigger::Shedding(shedding) => Some(shedding.cause),
+                _ => None,
+            };
+            (incident.id, incident.started_at, incident.reason, cause)
+        });
         prop_assert_eq!(
-            status
-                .incident
-                .take()
-                .map(|incident| (incident.id, incident.started_at, incident.reason)),
-            start
-                .filter(|_| has_incidents)
-                .map(|event| (event.revision, event.time, event.reason.clone()))
+            incident,
+            start.filter(|_| has_incidents).map(|(first, why)| (
+                first.revision,
+                first.time,
+                why.reason.clone(),
+                cause_in(why)
+            ))
         );
         Ok(())
     }

@@ -17,7 +17,7 @@ use brama_core::{Name, Summary};
 use proptest::collection::vec;
 use proptest::option::{of, weighted};
 use proptest::prelude::*;
-use proptest::sample::select;
+use proptest::sample::{select, subsequence};
 
 pub(crate) use self::fleet::{CLIENTS, adaptive_fleet, controlled_fleet, fleet, long_runs};
 
@@ -60,6 +60,12 @@ pub(crate) enum Operation {
         action: Action,
         this_term: bool,
         this_generation: bool,
+    },
+    /// The leader names the circuits that a full table gives up, and one crowding service.
+    Offer {
+        circuits: Vec<&'static str>,
+        crowding: &'static str,
+        reserved: u32,
     },
     /// Fires due timers.
     FireDue,
@@ -233,6 +239,33 @@ pub(crate) fn all(max_len: usize) -> impl Strategy<Value = Vec<Operation>> {
     (vec(register(), 1..4), vec(operation, 1..max_len)).prop_map(|(mut first, rest)| {
         first.extend(rest);
         first
+    })
+}
+
+/// As [`all`], with offers and further registrations, so that the table is mostly full.
+pub(crate) fn full_table(max_len: usize) -> impl Strategy<Value = Vec<Operation>> {
+    let circuits = subsequence(&NAMES[..], 0..=NAMES.len()).prop_shuffle();
+    let offer =
+        (circuits, select(vec!["", "crawler"]), 0_u32..3).prop_map(|(circuits, crowding, reserved)| {
+            Operation::Offer {
+                circuits,
+                crowding,
+                reserved,
+            }
+        });
+    let register = select(&NAMES[..]).prop_map(|circuit| {
+        Operation::Register(Registration {
+            circuit,
+            policy: Policy::default(),
+            metadata: None,
+            if_exists: IfExists::Refuse,
+            knows_added_options: true,
+        })
+    });
+    let added = vec(prop_oneof![1 => offer, 3 => register], max_len);
+    (all(max_len), added).prop_map(|(operations, added)| {
+        let pairs = operations.into_iter().zip(added);
+        pairs.flat_map(<[Operation; 2]>::from).collect()
     })
 }
 

@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use brama_core::circuit::StateName;
 use brama_core::command::bulk::BulkStatus;
+use brama_core::command::offer::Offer;
 use brama_core::command::query::{CircuitStatus, Totals};
 use brama_core::command::reply::{Admission, ItemReply};
 use brama_core::command::{CircuitId, Due, IfExists, PermitId};
@@ -47,7 +48,7 @@ pub(crate) struct ReferenceModel {
     has_level_10: bool,
     has_level_11: bool,
     has_level_13: bool,
-    has_level_14: bool,
+    pub(crate) has_level_14: bool,
     /// Whether the machine only estimates the calls of a client: see [`worst_clients`].
     pub(crate) is_beyond_bounds: bool,
     /// The rules that have decided something which no event shows.
@@ -67,6 +68,7 @@ pub(crate) struct ReferenceModel {
     pub(crate) global_revision: u64,
     pub(crate) profiles: Vec<ProfileStatus>,
     pub(crate) bulk_results: Vec<BulkStatus>,
+    pub(crate) offer: Offer,
     next_id: u64,
     highest_removed_generation: u64,
 }

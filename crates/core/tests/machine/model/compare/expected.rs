@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use brama_core::Metadata;
+use brama_core::command::offer::Offer;
 use brama_core::command::reply::{Answer, BatchReply, ItemReply, Refusal, Reply};
-use brama_core::command::{Command, Configure, IfExists, Register, ReportItem, SessionStamp};
+use brama_core::command::{CircuitId, Command, Configure, IfExists, Register, ReportItem, SessionStamp};
 use brama_core::event::{Cause, EventKind};
 use brama_core::policy::{AddedOption, GlobalOptions, Policy, PolicyOption};
 
@@ -81,6 +82,22 @@ impl Pair {
                 };
                 (command, self.manual(circuit, |model, at| model.reset(at, reason)))
             }
+            Operation::Offer {
+                circuits,
+                crowding,
+                reserved,
+            } => {
+                let found = circuits
+                    .iter()
+                    .filter_map(|circuit| self.model.find(&name(circuit)));
+                self.model.offer = Offer {
+                    chosen_at: self.model.now,
+                    circuits: found.map(|at| CircuitId(self.model.circuits[at].id)).collect(),
+                    crowding: vec![(*crowding).into()],
+                    reserved: *reserved,
+                };
+                (Command::Offer(self.model.offer.clone().into()), Ok(Reply::Done))
+            }
             Operation::Control(control) => self.control(control),
             other => unreachable!("{other:?} is no plain command"),
         }
@@ -120,6 +137,8 @@ impl Pair {
         let is_full = self.model.circuits.len() as u64 >= MAX_CIRCUITS;
         let displaced = self.model.longest_idle().filter(|_| is_full);
         let created = found.is_none();
+        let needs_offer = created && is_full && displaced.is_none();
+        let offered = needs_offer.then(|| self.model.first_offered()).flatten();
         let expected = if badly_set {
             Err(beyond_max())
         } else if let Some(at) = found {
@@ -136,7 +155,7 @@ impl Pair {
             } else {
                 Err(beyond_max())
             }
-        } else if is_full && displaced.is_none() {
+        } else if needs_offer && offered.is_none() {
             Err(Refusal::TooManyCircuits { limit: MAX_CIRCUITS })
         } else if !self.model.fits(
             &self.model.profiles_for(&name, &metadata),
@@ -148,6 +167,8 @@ impl Pair {
             if let Some(at) = displaced {
                 self.model
                     .remove(at, EventKind::ConnectionRemoved, Cause::Cleanup, None);
+            } else if let Some(at) = offered {
+                self.model.give_up(at);
             }
             self.model.add(name.clone(), policy.clone(), metadata);
             Ok(())

@@ -38,4 +38,44 @@ impl ReferenceModel {
             .min_by_key(|(_, circuit)| circuit.active_at)
             .map(|(at, _)| at)
     }
+
+    /// The offered circuit that gives its place to a caller without a service.
+    pub(crate) fn first_offered(&mut self) -> Option<usize> {
+        let is_crowding = self.offer.crowding.contains(&"".into());
+        for (place, id) in self.offer.circuits.iter().enumerate() {
+            let Some(at) = self.circuits.iter().position(|circuit| circuit.id == id.0) else {
+                continue;
+            };
+            let circuit = &self.circuits[at];
+            let has_ramp = circuit.ramp.is_some_and(|(end, _)| end > self.now);
+            let is_reserved = self.offer.circuits.len() - place <= self.offer.reserved as usize;
+            self.reached.push(match circuit {
+                _ if is_crowding && is_reserved => "a place is reserved",
+                _ if circuit.active_at > self.offer.chosen_at => "an offered circuit was used",
+                _ if circuit.has_incident() || has_ramp || !circuit.fleet.stops.is_empty() => {
+                    "an offered circuit is in trouble"
+                }
+                _ if circuit.mode.is_some() || circuit.configured.is_some() => {
+                    "an offered circuit has settings"
+                }
+                _ => return Some(at),
+            });
+        }
+        None
+    }
+
+    /// The circuits before it leave the offer too.
+    pub(crate) fn give_up(&mut self, at: usize) {
+        let id = self.circuits[at].id;
+        let place = self.offer.circuits.iter().position(|offered| offered.0 == id);
+        self.offer.circuits.drain(..=place.unwrap());
+        self.reached.push("an offered circuit gives its place");
+        let reason = "the cluster has reached max_circuits, and a new circuit needs the place";
+        self.remove(
+            at,
+            EventKind::ConnectionRemoved,
+            Cause::Cleanup,
+            Some(reason.into()),
+        );
+    }
 }

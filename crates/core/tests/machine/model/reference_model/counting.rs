@@ -276,6 +276,14 @@ impl ReferenceModel {
                 .extend(probe.map(|permit| (permit, before.generation)));
         }
         circuit.active_at = now;
+        let is_first_failure = call.outcomes.contains(&Outcome::Failure)
+            && !ignores_failures
+            && call.permit.is_none()
+            && call.generation.is_none_or(|own| own == before.generation)
+            && circuit.status.last_failure_at < Some(circuit.status.changed_at);
+        if self.has_level_14 && circuit.status.state == StateName::Closed && is_first_failure {
+            circuit.status.last_reason = None;
+        }
         circuit.note_reason(&call.reason);
         circuit.count_totals(call, ignores_failures, now);
         // Of two entries with the same key, the later one wins.

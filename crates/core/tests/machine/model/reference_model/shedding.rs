@@ -106,8 +106,12 @@ impl ReferenceModel {
         let stops = shed.is_stopped && circuit.fleet.shed.is_none_or(|(before, _)| !before.is_stopped);
         shed.shedding.since = before.map_or(self.now, |before| before.since);
         circuit.fleet.shed = Some((shed, self.now.plus_ms(lease_ms)));
+        let was_overload = before.is_some_and(|before| before.cause == SheddingCause::Overload);
         match shed.shedding.cause {
             SheddingCause::Outage if stops && self.has_level_10 => circuit.fleet.unanswered_stop = Some(shed),
+            SheddingCause::Outage if shed.is_stopped && was_overload && self.has_level_14 => {
+                circuit.fleet.unanswered_stop = Some(shed);
+            }
             SheddingCause::Outage => {}
             _ => circuit.fleet.unanswered_stop = None,
         }

@@ -1,0 +1,97 @@
+//! Chooses the circuits that a full table gives up, so that one program cannot take all places.
+//!
+//! A program with a circuit for each host leaves *one-off* circuits behind: they were used only
+//! right after their registration. A service is *crowding* if it has more of them than its
+//! allowance. Only such a service gives circuits up, and the one with the most gives first.
+//!
+//! The first run of a nightly job leaves a one-off circuit too. The allowance keeps it. If its own
+//! service is crowding, the circuits with fewer calls go first.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+
+use brama_core::command::offer::Offer;
+use brama_core::limits::MAX_OFFERED;
+use brama_core::machine::CircuitUse;
+use brama_core::{ClusterTime, Machine};
+
+/// A table is nearly full when less than one place in this many is left.
+const NEARLY_FULL_ONE_IN: u64 = 5;
+/// The allowance of a service is one place in this many, and at least [`MIN_ALLOWANCE`].
+const ALLOWANCE_ONE_IN: u64 = 100;
+const MIN_ALLOWANCE: u64 = 5;
+/// A circuit that is used this many milliseconds after its registration is no one-off.
+const ONE_OFF_MS: u64 = 60 * 60_000;
+/// With this many calls, a circuit can be in steady use although it is new.
+const MANY_CALLS: u64 = 10;
+/// Such a circuit must have been idle for this many milliseconds.
+const MIN_IDLE_MS: u64 = 60_000;
+/// Crowding services get none of the last offered places: one in this many.
+const RESERVED_ONE_IN: usize = 2;
+
+/// Whether the table is so full that operators must know, and that the leader makes offers. O(1).
+pub fn is_nearly_full(machine: &Machine) -> bool {
+    let limit = machine.limits().max_circuits;
+    machine.circuit_count() >= limit - limit / NEARLY_FULL_ONE_IN
+}
+
+/// The offer that must replace the current one. `None`: that is good enough. O(n log n).
+pub fn next_offer(machine: &Machine) -> Option<Offer> {
+    if !machine.feature_level().offers_circuits() || !is_nearly_full(machine) {
+        return None;
+    }
+    let (current, next) = (machine.offer(), choose(machine));
+    let (left, possible) = (current.circuits.len(), next.circuits.len());
+    // Half of what crowding services can take is gone.
+    let is_short = left + possible.saturating_sub(next.reserved as usize) / 2 < possible;
+    // A service has no more circuits to spare than the new offer says.
+    let is_excessive = left > possible;
+    (is_short || is_excessive || current.crowding != next.crowding).then_some(next)
+}
+
+fn choose(machine: &Machine) -> Offer {
+    let mut by_service = BTreeMap::<_, Vec<_>>::new();
+    for circuit in machine.dispensable_circuits() {
+        if is_one_off(&circuit, machine) {
+            by_service.entry(circuit.service).or_default().push(circuit);
+        }
+    }
+    let allowance = (machine.limits().max_circuits / ALLOWANCE_ONE_IN).max(MIN_ALLOWANCE);
+    let has_excess = |own: &[CircuitUse]| own.len() as u64 > allowance;
+    by_service.retain(|_, own| has_excess(own));
+    for own in by_service.values_mut() {
+        own.sort_unstable_by_key(|circuit| Reverse(retention_rank(circuit)));
+    }
+
+    let mut by_count: BinaryHeap<_> = by_service.iter().map(|(name, own)| (own.len(), *name)).collect();
+    let mut circuits = VecDeque::new();
+    while circuits.len() < MAX_OFFERED
+        && let Some((_, service)) = by_count.pop()
+        && let Some(own) = by_service.get_mut(service)
+    {
+        circuits.extend(own.pop().map(|circuit| circuit.id));
+        by_count.extend(has_excess(own).then_some((own.len(), service)));
+    }
+    Offer {
+        chosen_at: machine.time(),
+        reserved: circuits.len().div_ceil(RESERVED_ONE_IN) as u32,
+        circuits,
+        crowding: by_service.into_keys().map(Into::into).collect(),
+    }
+}
+
+fn is_one_off(circuit: &CircuitUse, machine: &Machine) -> bool {
+    let is_idle = || machine.stalls().deadline(circuit.used_at, MIN_IDLE_MS) <= machine.time();
+    circuit.used_at < circuit.registered_at.plus_ms(ONE_OFF_MS) && (calls(circuit) < MANY_CALLS || is_idle())
+}
+
+/// Those of an earlier life count too, because the cleanup removes a circuit between two nights.
+fn calls(circuit: &CircuitUse) -> u64 {
+    circuit.calls.max(circuit.answers.successes.into())
+}
+
+/// A service keeps the circuits with the highest rank.
+fn retention_rank(circuit: &CircuitUse) -> (bool, bool, ClusterTime, u64) {
+    let calls = calls(circuit);
+    (calls >= MANY_CALLS, calls > 1, circuit.used_at, circuit.id.0)
+}

@@ -1,0 +1,121 @@
+//! Gives a new circuit the place of one that the leader has [offered](Offer).
+//!
+//! Which circuits are offered is a judgement of the leader. The state machine only checks that a
+//! removal loses nothing: no state, no page, and nothing that an operator or a file has set.
+
+use std::sync::Arc;
+
+use super::Machine;
+use crate::circuit::Circuit;
+use crate::circuit::controls::Registration;
+use crate::command::Caller;
+use crate::command::offer::Offer;
+use crate::controller::memory::UsualAnswers;
+use crate::event::{Cause, Event, EventKind};
+use crate::policy::layers::Target;
+use crate::status::mode::Mode;
+use crate::types::ids::{CircuitId, Name};
+use crate::types::time::ClusterTime;
+
+/// How a circuit has been used.
+#[derive(Clone, Copy, Debug)]
+pub struct CircuitUse<'a> {
+    /// The circuit.
+    pub id: CircuitId,
+    /// The service that has registered it. Empty if that is not known.
+    pub service: &'a str,
+    /// The time of that registration.
+    pub registered_at: ClusterTime,
+    /// The time of its last use.
+    pub used_at: ClusterTime,
+    /// The calls that were reported since the registration.
+    pub calls: u64,
+    /// What the controller has stored, also before the cleanup last removed the circuit.
+    pub answers: UsualAnswers,
+}
+
+impl Machine {
+    /// The service that has registered the most circuits, and their number. O(services). `None`:
+    /// the service of no circuit is known, as below feature level 14.
+    pub fn largest_service(&self) -> Option<(&Name, u64)> {
+        self.state.services.largest()
+    }
+
+    /// The circuits that an offer can name. O(n), so use a
+    /// [reader](crate::format::snapshot::Frozen::reader).
+    pub fn dispensable_circuits(&self) -> impl Iterator<Item = CircuitUse<'_>> {
+        let circuits = self.circuits.iter();
+        circuits
+            .filter(|(_, circuit)| self.is_dispensable(circuit))
+            .map(|(id, circuit)| {
+                let totals = circuit.totals;
+                let calls = [totals.successes, totals.failures, totals.ignored, totals.rejected];
+                CircuitUse {
+                    id,
+                    service: self.state.services.get(id),
+                    registered_at: circuit.registered_at,
+                    used_at: circuit.active_at,
+                    calls: calls.into_iter().fold(0, u64::saturating_add),
+                    answers: self.memory_of(circuit).answers,
+                }
+            })
+    }
+
+    /// What is left of the last offer, without the circuits that can no longer be given up.
+    pub fn offer(&self) -> Offer {
+        let mut offer = Offer::clone(&self.state.offer);
+        offer.circuits.retain(|id| self.is_still_offered(*id));
+        offer
+    }
+
+    /// The circuits that are left of the last offer, even if they have been used since. O(1).
+    pub fn offered_count(&self) -> usize {
+        self.state.offer.circuits.len()
+    }
+
+    /// Whether the removal of a circuit loses nothing but its counts.
+    fn is_dispensable(&self, circuit: &Circuit) -> bool {
+        let now = self.state.time;
+        let is_quiet = circuit.is_closed_without_ramp(now)
+            && !circuit.has_suspensions(now)
+            && circuit.ongoing_incident().is_none()
+            && circuit.outages().is_empty();
+        let has_settings = circuit.mode() != Mode::Normal
+            || circuit.configured().is_some()
+            || circuit.registration() != Registration::default()
+            || (self.state.entries).contains_key(&Target::Circuit(circuit.name.clone()));
+        let mut bulks = self.state.bulk.pending().iter();
+        is_quiet && !has_settings && !bulks.any(|bulk| circuit.matches(&bulk.command.selector))
+    }
+
+    fn is_still_offered(&self, id: CircuitId) -> bool {
+        let is_unused = |circuit: &Circuit| circuit.active_at <= self.state.offer.chosen_at;
+        (self.circuits.get(id)).is_some_and(|circuit| is_unused(circuit) && self.is_dispensable(circuit))
+    }
+
+    /// The offered circuit whose place a new circuit of this caller can take.
+    pub(super) fn offered_to(&self, caller: &Caller) -> Option<CircuitId> {
+        let offer = &self.state.offer;
+        let is_crowding = offer.crowding.iter().any(|service| service == caller.service());
+        let reserved = if is_crowding { offer.reserved as usize } else { 0 };
+        let mut circuits = (offer.circuits.iter()).take(offer.circuits.len().saturating_sub(reserved));
+        circuits.find(|id| self.is_still_offered(**id)).copied()
+    }
+
+    /// Removes the circuit that [`Machine::offered_to`] has named.
+    pub(super) fn give_up(&mut self, id: CircuitId) {
+        let circuits = &mut Arc::make_mut(&mut self.state.offer).circuits;
+        while circuits.pop_front().is_some_and(|offered| offered != id) {}
+        // The answers of names that are used once would displace those of nightly jobs.
+        if self.memory(id).answers.are_regular {
+            self.keep_answers(id);
+        }
+        let event = Event {
+            kind: EventKind::ConnectionRemoved,
+            cause: Cause::Cleanup,
+            reason: Some("the cluster has reached max_circuits, and a new circuit needs the place".into()),
+            ..Event::default()
+        };
+        self.remove(id, event);
+    }
+}
