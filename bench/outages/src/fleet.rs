@@ -10,6 +10,7 @@
 //! The first row has the models, which stand for tasks, connections and Raft. Below each are the
 //! parts of the product that it runs.
 
+mod aftermath;
 mod journal;
 mod log;
 mod network;
@@ -60,6 +61,8 @@ pub struct Setup {
     pub stall: Option<Stall>,
     /// What is wrong in the reports of the first process.
     pub nonsense: Option<Nonsense>,
+    /// Whether the run keeps its log, to restart all nodes from it during its incidents.
+    pub restarts_in_incidents: bool,
 }
 
 /// A time in which no node answers.
@@ -83,6 +86,7 @@ impl Setup {
             restart: None,
             stall: None,
             nonsense: None,
+            restarts_in_incidents: false,
         }
     }
 }
@@ -104,7 +108,7 @@ pub fn run(scenario: &Scenario, seed: u64, level: FeatureLevel, policy: &Policy)
 pub fn simulate(load: &mut dyn Load, seed: u64, setup: &Setup) -> Journal {
     simulation::run(load, seed, |clock| Fleet::start(setup, clock))
         .log
-        .into_journal()
+        .into_journal(seed)
 }
 
 /// Each number is that of a node or of a process, as the name of the event says.

@@ -36,10 +36,14 @@ pub(crate) struct Circuit {
 impl Circuit {
     /// A circuit of which only its replicated memory is known.
     pub(crate) fn restored(machine: &Machine, id: CircuitId) -> Self {
-        Self {
-            harm: Harm::restored(&machine.memory(id), machine.last_success_at(id)),
-            ..Self::default()
-        }
+        let mut circuit = Self::default();
+        circuit.restore_harm(machine, id);
+        circuit
+    }
+
+    /// Replaces the measurements of harm with the stored ones.
+    pub(crate) fn restore_harm(&mut self, machine: &Machine, id: CircuitId) {
+        self.harm = Harm::restored(&machine.memory(id), machine.last_success_at(id));
     }
 
     /// Counts an observation. Returns whether the circuit must be evaluated.

@@ -62,7 +62,9 @@ impl Controller {
     /// Reads what the machine has applied since the last call.
     pub fn follow(&mut self, machine: &Machine) {
         let observations = machine.observations();
-        self.knows_incidents &= observations.is_complete_since(self.position);
+        if !observations.is_complete_since(self.position) {
+            self.follow_gap(machine);
+        }
         for observation in observations.since(self.position) {
             let max_rows = self.max_rows();
             self.add_table(machine, observation.circuit);
@@ -79,6 +81,21 @@ impl Controller {
         self.position = observations.end();
         if self.bytes < self.tuning.max_bytes / GROWS_BELOW_ONE_IN {
             self.halvings = self.halvings.saturating_sub(1);
+        }
+    }
+
+    /// Continues from the replicated memory after lost observations. The gap would otherwise count
+    /// as a pause of the clients, and delay the end of their incident by twice its length.
+    fn follow_gap(&mut self, machine: &Machine) {
+        self.knows_incidents = false;
+        if !machine.feature_level().stores_memory() {
+            return;
+        }
+        for id in self.with_news.clone() {
+            self.change(id, |circuit, _| {
+                circuit.restore_harm(machine, id);
+                Some(machine.time())
+            });
         }
     }
 
@@ -244,6 +261,7 @@ impl Controller {
         self.bytes -= earlier.map_or(0, |_| circuit.bytes());
         let changed = catch_unwind(AssertUnwindSafe(|| change(circuit, &self.tuning)));
         self.panics += u64::from(changed.is_err());
+        self.knows_incidents &= changed.is_ok();
         let due_at = changed.ok().flatten();
         if due_at != earlier {
             if let Some(at) = earlier {

@@ -28,6 +28,7 @@ pub struct Tuning {
     /// the fleet is late by at most a quarter of an outage.
     pub period_growth: f64,
     /// The first pause of a suspended client. In a total outage, the circuit opens before it ends.
+    /// `brama-history` tells a new suspension from a continued one by this length.
     pub first_pause_ms: u64,
     /// How long a client must have successes to be steady, and a fleet to be established. Tests and
     /// jobs take less.

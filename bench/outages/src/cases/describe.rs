@@ -182,6 +182,10 @@ impl Verdict {
                 "{} controllers keep a stop or a limit",
                 self.limiting_nodes.unwrap_or(0)
             ),
+            Property::Resolves => match self.restarts.iter().find(|(_, broken)| broken.is_some()) {
+                Some((at, Some(broken))) => format!("all nodes are killed at {at:.1} s, and {broken}"),
+                _ => format!("{} restarts during incidents", self.restarts.len()),
+            },
         }
     }
 }

@@ -94,11 +94,14 @@ pub enum Property {
     Harmless,
     /// When all calls pass again, no controller keeps a stop or a limit.
     Ends,
+    /// If all nodes restart during an incident and no client returns, the incident ends by its
+    /// rule: an outage lasts, and any other one ends after its silence.
+    Resolves,
 }
 
 impl Property {
     /// All properties.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::NotWorse,
         Self::Shared,
         Self::Sparing,
@@ -106,6 +109,7 @@ impl Property {
         Self::Told,
         Self::Harmless,
         Self::Ends,
+        Self::Resolves,
     ];
 }
 
@@ -119,6 +123,7 @@ impl fmt::Display for Property {
             Self::Told => "told",
             Self::Harmless => "harmless",
             Self::Ends => "ends",
+            Self::Resolves => "resolves",
         })
     }
 }
@@ -222,6 +227,8 @@ pub struct Verdict {
     pub untold_at: Option<f64>,
     /// How often a pager has rung.
     pub pages: usize,
+    /// See [`Journal::restarts`].
+    pub restarts: Vec<(f64, Option<String>)>,
 }
 
 impl<'a> Trial<'a> {
@@ -237,6 +244,7 @@ impl<'a> Trial<'a> {
             restart: case.restart.clone(),
             stall: case.stall.clone(),
             nonsense: case.nonsense,
+            restarts_in_incidents: true,
             ..Setup::new(case.policy.clone(), 0)
         };
         Self::new(case, |run| fleet::simulate(run, case.seed, &setup))
@@ -300,6 +308,7 @@ impl<'a> Trial<'a> {
             recovery: (last_rejection(case, &self.guarded) - case.healthy_at()).max(0.0),
             recovery_bound: case.recovery_bound(),
             pages: self.journal.pages(),
+            restarts: self.journal.restarts.clone(),
             needs_incident: !failing.is_empty(),
             untold_at: failing.iter().find(|time| !is_told(time)).map(|time| time.end),
         }
@@ -325,6 +334,9 @@ impl Verdict {
                 .good_of_healthy
                 .map(|good| !is_behind(good, good[1], MAX_HARM_POINTS)),
             Property::Ends => self.limiting_nodes.map(|nodes| nodes == 0),
+            Property::Resolves => {
+                (!self.restarts.is_empty()).then(|| self.restarts.iter().all(|(_, broken)| broken.is_none()))
+            }
         }
     }
 

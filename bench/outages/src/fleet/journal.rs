@@ -51,6 +51,9 @@ pub struct Journal {
     pub incidents: Vec<Range<f64>>,
     /// The nodes whose controller has a stop or a limit at the end of the run.
     pub limiting_nodes: usize,
+    /// For each restart of all nodes during an incident, after which no client returns: its time in
+    /// seconds, and how the incident then breaks its rule.
+    pub restarts: Vec<(f64, Option<String>)>,
     /// How often the leader has decided by each rule.
     pub rules: BTreeMap<Rule, u32>,
     /// The process of each session.

@@ -11,8 +11,10 @@ use brama_core::controller::decision::Decision;
 use brama_core::limits::MAX_FIRE;
 use brama_core::{Batch, ClusterTime, Command, Machine};
 use brama_fleet::LocalState;
-use rand::Rng;
+use rand::rngs::SmallRng;
+use rand::{Rng, SeedableRng};
 
+use super::aftermath::{self, Logged};
 use super::network::{self, Alarm, CIRCUIT};
 use super::{Event, Fleet, Journal, NODES, Setup};
 use crate::simulation::Clock;
@@ -23,6 +25,8 @@ const COMMIT_TIME: f64 = 0.003;
 const ELECTION_TIME: std::ops::Range<f64> = 0.5..1.0;
 /// The time after which a follower judges what is due, and drops its decisions.
 const FOLLOW_TIME: f64 = 0.1;
+/// The restarts of all nodes that are tried for each run with an incident.
+const RESTARTS: usize = 2;
 
 /// The state machine and the cluster time. Cheap to clone.
 #[derive(Clone)]
@@ -60,6 +64,11 @@ pub(super) struct Log {
     timer: Alarm,
     /// Whether an entry that fires timers is on its way.
     is_firing: bool,
+    /// All entries. `None`: the run needs none.
+    entries: Option<Vec<Logged>>,
+    /// For each entry after which the circuit had an incident: its time in seconds, and the length
+    /// of the log.
+    during_incidents: Vec<(f64, usize)>,
 }
 
 impl Log {
@@ -80,6 +89,8 @@ impl Log {
             stalled_at: None,
             timer: Alarm::default(),
             is_firing: false,
+            entries: setup.restarts_in_incidents.then(Vec::new),
+            during_incidents: Vec::new(),
         };
         clock.after(FOLLOW_TIME, Event::Follow);
         let bootstrap = Bootstrap {
@@ -121,11 +132,18 @@ impl Log {
     }
 
     /// Ends the run.
-    pub(super) fn into_journal(self) -> Journal {
+    pub(super) fn into_journal(self, seed: u64) -> Journal {
         let id = self.state.read(|machine| machine.circuit_id(&CIRCUIT));
         let limits = |controller: &&Controller| id.is_some_and(|id| controller.limits_calls(id));
         let mut journal = self.journal;
         journal.limiting_nodes = self.controllers.iter().flatten().filter(limits).count();
+        if let Some(entries) = self.entries.filter(|_| !self.during_incidents.is_empty()) {
+            let dice = &mut SmallRng::seed_from_u64(seed);
+            for _ in 0..RESTARTS {
+                let (at, length) = self.during_incidents[dice.random_range(0..self.during_incidents.len())];
+                (journal.restarts).push((at, aftermath::broken_rule(&entries[..length], dice)));
+            }
+        }
         journal
     }
 
@@ -208,6 +226,12 @@ impl Log {
                 .flatten()
                 .for_each(|controller| controller.follow(machine));
         });
+        if let Some(entries) = &mut self.entries {
+            entries.push((self.term, batch));
+            if (self.journal.incidents.last()).is_some_and(|last| last.end.is_infinite()) {
+                self.during_incidents.push((clock.now, entries.len()));
+            }
+        }
         self.is_firing &= entry.proposer.is_some();
         self.await_timers(clock);
         (
@@ -254,6 +278,9 @@ impl Log {
                 }],
             };
             self.state.0.0.borrow_mut().apply(self.term, &batch);
+            if let Some(entries) = &mut self.entries {
+                entries.push((self.term, batch));
+            }
         }
     }
 

@@ -21,9 +21,10 @@ const CASES: u64 = 57;
 
 /// `known`: each seed that breaks a property, with that property. A mended one must leave the list.
 fn assert_breaks_only(is_adaptive: bool, known: &[(u64, Property)]) {
-    let (mut broken, mut lines) = (Vec::new(), String::new());
+    let (mut broken, mut lines, mut restarted) = (Vec::new(), String::new(), 0);
     for seed in 1..=CASES {
         let verdict = Trial::of_brama(&Case::generate(seed, &LIMITS, is_adaptive)).verdict();
+        restarted += u32::from(verdict.holds(Property::Resolves).is_some());
         for property in verdict.broken() {
             broken.push((seed, property));
             lines += &format!(
@@ -37,6 +38,10 @@ fn assert_breaks_only(is_adaptive: bool, known: &[(u64, Property)]) {
     assert_eq!(
         broken, known,
         "\n{lines}scripts/bench cases --policy {policy} --clients {clients} --load {load} --cases 1 --seed SEED"
+    );
+    assert!(
+        restarted >= 10,
+        "only {restarted} cases restart during an incident"
     );
 }
 

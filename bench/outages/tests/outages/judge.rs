@@ -121,7 +121,7 @@ fn has_independent_calls(case: &Case) -> bool {
     !case.is_nested && case.parts == 1
 }
 
-fn broken(tally: &Tally) -> [u32; 7] {
+fn broken(tally: &Tally) -> [u32; Property::ALL.len()] {
     Property::ALL.map(|property| tally.broken(property))
 }
 
@@ -144,7 +144,7 @@ fn a_guard_that_knows_the_faults_has_all_properties() {
 fn a_shared_breaker_without_delays_recovers_and_tells() {
     let tally = tally(size(150, 1000), |case| shared_breaker(case, case.pause()));
     assert!(
-        matches!(broken(&tally), [(1..), _, _, 0, 0, (1..), 0]),
+        matches!(broken(&tally), [(1..), _, _, 0, 0, (1..), 0, 0]),
         "{tally:?}"
     );
     assert!(tally.applies(Property::Told) > 20, "{tally:?}");

@@ -49,6 +49,11 @@ const ASSUMED_TRICKLE_TIMEOUT: f64 = OWN_PAUSE_TIME;
 const ASSUMED_ROTATION_TIMEOUT: f64 = 1.0;
 /// The seconds after the start of a stop in which quick calls from before it can still run.
 const OLDER_CALLS_TIME: f64 = OWN_PAUSE_TIME;
+/// A queue has drained within this many timeouts of a stop, and the calls that met it have ended.
+const DRAINED_TIMEOUTS: f64 = 4.0;
+/// The seconds that a queue may always take for that. Its server can work on abandoned calls, and
+/// timeouts without a class can look like refusals.
+const MIN_DRAIN_TIME: f64 = 10.0;
 
 /// The state of a stop.
 #[derive(Debug)]
@@ -65,6 +70,8 @@ pub(super) struct Outage {
     follows_silence: bool,
     /// Whether a call has succeeded, or has got the answer to a wrong request.
     has_answer: bool,
+    /// When admitted calls last ended.
+    ended_at: ClusterTime,
 }
 
 /// How a stop chooses the calls that pass.
@@ -154,6 +161,7 @@ impl Outage {
             requests: 0.0,
             follows_silence: false,
             has_answer: false,
+            ended_at: now,
         }
     }
 
@@ -204,6 +212,7 @@ impl Outage {
     fn on_outcomes(&mut self, evidence: FailureEvidence, at: ClusterTime) {
         self.failures = self.failures.after(evidence);
         self.steps.on_outcomes(at);
+        self.ended_at = at;
         if let Search::Rotation { skipped_rounds } = &mut self.search {
             *skipped_rounds = 0;
         }
@@ -245,6 +254,14 @@ impl Outage {
     /// Whether a call has succeeded, or has got the answer to a wrong request.
     pub(super) fn has_answer(&self) -> bool {
         self.has_answer
+    }
+
+    /// Whether load cannot explain the failures of the search: its few calls still fail when any
+    /// queue has drained.
+    pub(super) fn rules_out_overload(&self, fleet: &Fleet) -> bool {
+        let timeout = fleet.demand.timeout.or(fleet.traffic.timed_out_after);
+        let drain_time = DRAINED_TIMEOUTS * timeout.filter(|_| self.hangs()).unwrap_or(0.0);
+        self.age(self.ended_at) > drain_time.max(MIN_DRAIN_TIME)
     }
 
     /// Whether the search is a rotation, because rejections cancel the admitted calls.

@@ -111,7 +111,8 @@ impl Adaptive {
     fn decide_shedding(&mut self, evaluation: &mut Evaluation, demand: &Demand) -> Option<Shed> {
         let (traffic, now) = (&self.traffic, evaluation.now);
         let fleet = &Fleet { traffic, demand, now };
-        if self.is_stopped() {
+        if let Phase::Stopped(outage) = &self.phase {
+            self.capacity.take_if(|_| outage.rules_out_overload(fleet));
             match self.rate_limit.cause() {
                 FailureCause::RateLimit => self.is_throttled = true,
                 FailureCause::Other => self.is_throttled = false,

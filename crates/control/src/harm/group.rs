@@ -288,6 +288,10 @@ impl Group {
         let Report {
             client, service, at, ..
         } = *report;
+        // A node that starts reads its log again, and the stored loss includes these reports.
+        if Some(at) < self.paired_at {
+            return false;
+        }
         let is_of_victims = self.victims_service.as_deref() == service;
         self.pending.add(report.calls, 1.0);
         if report.is_first_success && is_of_victims {

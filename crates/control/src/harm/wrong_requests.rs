@@ -54,6 +54,8 @@ pub(crate) struct WrongRequests {
     succeeded_at: ClusterTime,
     /// What the circuit had stored when it was last read.
     stored: UsualAnswers,
+    /// The stored run includes the reports up to this time. A node that starts reads them again.
+    restored_until: Option<ClusterTime>,
     /// Whether the last report with outcomes had a success or a routine answer.
     is_answered: bool,
     /// Whether an incident waited for such a report at the last evaluation.
@@ -142,6 +144,7 @@ impl WrongRequests {
                 },
             },
             stored,
+            restored_until: run.as_ref().map(|run| run.last_at),
             run: run.map(Box::new),
             ..Self::default()
         }
@@ -213,6 +216,9 @@ impl WrongRequests {
         tuning: &Tuning,
         at: ClusterTime,
     ) -> bool {
+        if Some(at) < self.restored_until {
+            return false;
+        }
         let returned = details.wrong_responses.map_or(0, |wrong| wrong.count);
         let successes = calls.summary.successes.saturating_sub(returned);
         let wrong = (details.invalid.saturating_sub(details.routine)).saturating_add(returned);

@@ -2,10 +2,11 @@
 
 use brama_control::{Controller, Rule};
 use brama_core::circuit::StateName;
+use brama_core::event::incident::Trigger;
 use brama_core::policy::{ClassRule, Policy};
 use brama_core::report::Outcome;
 use brama_core::status::shedding::SheddingCause;
-use brama_core::{Machine, Summary};
+use brama_core::{FeatureLevel, Machine, Summary};
 
 use crate::fleet::Fleet;
 
@@ -57,20 +58,63 @@ fn a_wrong_time_does_not_keep_a_sick_client_calling() {
     assert_eq!(fleet.suspended(), [1]);
 }
 
+/// A fleet whose calls have become slower, and have then failed for a second.
+fn failing_after_a_rise(level: FeatureLevel, usual_us: u64) -> Fleet {
+    let mut fleet = Fleet::at_level(level, 12, adaptive());
+    fleet.run(6000, |_| true);
+    let mut play = |calls: u64, outcome, success_us| {
+        for call in 0..calls {
+            fleet.pass(25);
+            fleet.report_timed(u128::from(1 + call % 12), outcome, success_us);
+        }
+    };
+    play(400, Outcome::Success, usual_us);
+    (2..8).for_each(|factor| play(5, Outcome::Success, factor * usual_us));
+    play(40, Outcome::Failure, 7 * usual_us);
+    fleet
+}
+
 #[test]
 fn failures_after_a_rise_of_microseconds_are_an_outage() {
     for (usual_us, cause) in [(50, SheddingCause::Outage), (20_000, SheddingCause::Overload)] {
-        let mut fleet = Fleet::established(12, adaptive());
-        let mut play = |calls: u64, outcome, success_us| {
-            for call in 0..calls {
-                fleet.pass(25);
-                fleet.report_timed(u128::from(1 + call % 12), outcome, success_us);
-            }
-        };
-        play(400, Outcome::Success, usual_us);
-        (2..8).for_each(|factor| play(5, Outcome::Success, factor * usual_us));
-        play(40, Outcome::Failure, 7 * usual_us);
+        let fleet = failing_after_a_rise(FeatureLevel::NEWEST, usual_us);
         assert_eq!(fleet.status().shedding.unwrap().cause, cause, "{usual_us}");
+    }
+}
+
+/// The cause of each incident so far, and whether it has ended.
+fn causes(fleet: &Fleet) -> Vec<(SheddingCause, bool)> {
+    let mut incidents = fleet.incidents();
+    if let Some(lasting) = fleet.status().incident {
+        incidents.retain(|incident| incident.id != lasting.id);
+        incidents.push(*lasting);
+    }
+    let causes = incidents.iter().map(|incident| match incident.trigger {
+        Trigger::Shedding(shedding) => (shedding.cause, incident.ended_at.is_some()),
+        _ => panic!("{incident:?}"),
+    });
+    causes.collect()
+}
+
+#[test]
+fn an_overload_in_which_all_calls_keep_failing_becomes_an_outage_that_no_silence_ends() {
+    let mut fleet = failing_after_a_rise(FeatureLevel::NEWEST, 20_000);
+    assert_eq!(causes(&fleet), [(SheddingCause::Overload, false)]);
+    fleet.run(20_000, |_| false);
+    fleet.pass(300_000);
+    assert_eq!(causes(&fleet), [(SheddingCause::Outage, false)]);
+    fleet.run(5000, |_| true);
+    assert_eq!(causes(&fleet), [(SheddingCause::Outage, true)]);
+}
+
+#[test]
+fn an_overload_that_a_stop_cures_stays_one_and_so_does_any_below_level_14() {
+    for (level, failing_ms) in [(FeatureLevel::NEWEST, 0), (FeatureLevel::THIRTEENTH, 20_000)] {
+        let mut fleet = failing_after_a_rise(level, 20_000);
+        fleet.run(failing_ms, |_| false);
+        fleet.run(5000, |_| true);
+        fleet.pass(60_000);
+        assert_eq!(causes(&fleet), [(SheddingCause::Overload, true)], "{level}");
     }
 }
 

@@ -1,5 +1,6 @@
 //! A pause, a restart, a snapshot or a new leader changes no page.
 
+use brama_control::Controller;
 use brama_core::event::incident::Ending;
 use brama_core::policy::Policy;
 
@@ -138,6 +139,49 @@ fn paused_victims_keep_their_page_through_a_restart_until_they_leave() {
         fleet.pass(5000);
         assert_eq!(ends(&fleet), [Some(Some(Ending::Silence))], "{adaptive}");
     }
+}
+
+/// The victims are gone after a restart, and the leader finds that out.
+fn assert_ends_by_silence(mut fleet: Fleet, victims: &[u128]) {
+    fleet.stall(5000);
+    fleet.pass(25_000);
+    assert_eq!(ends(&fleet), [None]);
+    fleet.leave(victims);
+    fleet.pass(10_000);
+    assert_eq!(ends(&fleet), [Some(Some(Ending::Silence))]);
+}
+
+/// A node that starts applies its log again. Its controller then finds a memory that is newer than
+/// the reports that it reads.
+#[test]
+fn reports_that_are_read_again_do_not_delay_the_end_of_a_page() {
+    for (adaptive, seconds) in [(false, 1), (false, 6), (true, 1), (true, 6)] {
+        let mut fleet = paged(adaptive);
+        play(&mut fleet, seconds, |_| with_sick(101..104));
+        fleet.controller = Controller::default();
+        assert_ends_by_silence(fleet, &[101, 102, 103]);
+    }
+}
+
+#[test]
+fn victims_that_return_after_a_restart_and_still_fail_keep_their_page() {
+    let mut fleet = paged(false);
+    fleet.controller = Controller::default();
+    fleet.stall(5000);
+    play(&mut fleet, 200, |_| with_sick(101..104));
+    assert_eq!(ends(&fleet), [None]);
+}
+
+#[test]
+fn reports_that_a_controller_has_missed_are_no_pause_of_the_clients() {
+    let (mut fleet, mut slow) = (paged(false), Controller::default());
+    slow.follow(&fleet.machine);
+    let position = fleet.machine.observations().end();
+    while fleet.machine.observations().is_complete_since(position + 4000) {
+        play(&mut fleet, 10, |_| with_sick(101..110));
+    }
+    fleet.controller = slow;
+    assert_ends_by_silence(fleet, &Vec::from_iter(101..110));
 }
 
 #[test]
