@@ -2,14 +2,16 @@
 //!
 //! An event begins each pause, and none ends a suspension. With an adaptive policy, a client that
 //! stays sick repeats its pause by itself, and the cluster only renews the suspension before it
-//! would forget it. So pauses of a second can be 23 seconds apart.
+//! would forget it. So pauses of a second can be 23 seconds apart. A minute also stores only its
+//! first 60 pauses. Where events are missing for either reason, failed probes show the end.
 
 use std::collections::HashMap;
 
 use brama_core::ClusterTime;
+use brama_core::status::shedding::MAX_PAUSE_MS;
 use brama_proto::{convert, v1};
 
-use crate::time::time_of;
+use crate::time::{minute_of, start_of, time_of};
 use crate::timeline::Timeline;
 
 /// A client probes between two pauses, and reports the result within so many milliseconds.
@@ -18,6 +20,10 @@ const PROBE_MS: u64 = 5000;
 const FIRST_PAUSE_MS: u64 = 500;
 /// The cluster forgets a suspension this long after twice its pause.
 const OVERDUE_MS: u64 = 30_000;
+/// For so long, each pause of a suspension has an event.
+const ANNOUNCED_MS: u64 = 60_000;
+/// After that, a renewal comes at most this long after the end of the last announced pause.
+const RENEWAL_MS: u64 = OVERDUE_MS - 2 * MAX_PAUSE_MS;
 
 /// A time in which one client rejected its calls of a closed circuit.
 #[derive(Clone, Debug, PartialEq)]
@@ -33,7 +39,9 @@ pub struct Suspension {
 /// A suspension that a later event can continue.
 struct Unfinished {
     suspension: Suspension,
-    /// The length of its last pause.
+    /// The start of its last pause.
+    paused_at: ClusterTime,
+    /// The length of that pause.
     pause_ms: u64,
     /// The time before that pause in which the client has paused by itself.
     unrecorded_ms: u64,
@@ -77,13 +85,14 @@ impl Timeline {
                         from: time,
                         to,
                     },
+                    paused_at: time,
                     pause_ms,
                     unrecorded_ms: 0,
                 };
                 if let Some(last) = open.remove(session) {
-                    let gap_ms = last.suspension.to.ms_until(time);
+                    let gap_ms = self.hidden_until(&last).ms_until(time);
                     let is_renewal = pause_ms != FIRST_PAUSE_MS && gap_ms <= last.pause_ms + OVERDUE_MS;
-                    if gap_ms <= PROBE_MS || is_renewal {
+                    if last.suspension.to.ms_until(time) <= PROBE_MS || is_renewal {
                         (next.suspension.from, next.unrecorded_ms) = (last.suspension.from, gap_ms);
                         if named.is_none() {
                             next.suspension.client = last.suspension.client;
@@ -100,12 +109,37 @@ impl Timeline {
         found
     }
 
-    /// A client that has paused by itself goes on for as long as probes fail. The next renewal is
-    /// missing, so it has returned before that was due.
+    /// The end of the last pause, or of its minute if that had no room for the next one.
+    fn hidden_until(&self, last: &Unfinished) -> ClusterTime {
+        let (minute, to) = (minute_of(last.paused_at), last.suspension.to);
+        let found = self.minutes.binary_search_by_key(&minute, |(each, _)| *each);
+        if !found.is_ok_and(|index| self.minutes[index].1.events_left_out > 0) {
+            return to;
+        }
+        let end = start_of(minute + 1);
+        let earlier = &self.events[..self.events.partition_point(|event| time_of(event) < end)];
+        let is_pause = |event: &&v1::Event| event.r#type() == v1::EventType::ReporterSuspect;
+        let full_at = earlier.iter().rfind(is_pause).map_or(end, time_of);
+        match to.ms_until(full_at) <= PROBE_MS {
+            true => end.max(to),
+            false => to,
+        }
+    }
+
+    /// A client whose pauses have no events goes on for as long as probes fail. The next renewal
+    /// is missing, so it has returned before that was due.
     fn finished(&self, last: Unfinished, limit: ClusterTime) -> Suspension {
+        let hidden_until = self.hidden_until(&last);
         let mut suspension = last.suspension;
-        if last.unrecorded_ms > PROBE_MS {
-            let due = suspension.to.plus_ms(last.unrecorded_ms);
+        let age_ms = |time| suspension.from.ms_until(time);
+        let awaits_first_renewal = last.pause_ms <= MAX_PAUSE_MS
+            && age_ms(last.paused_at) <= ANNOUNCED_MS
+            && age_ms(hidden_until) + PROBE_MS > ANNOUNCED_MS;
+        let due = match awaits_first_renewal || last.unrecorded_ms > PROBE_MS {
+            true => hidden_until.plus_ms(RENEWAL_MS),
+            false => hidden_until,
+        };
+        if due > suspension.to {
             suspension.to = self.last_failure_in(suspension.to, due).unwrap_or(suspension.to);
         }
         suspension.to = suspension.to.min(limit);

@@ -5,7 +5,7 @@ use brama_core::policy::Policy;
 use brama_core::report::Outcome::{Failure, Success};
 use brama_core::types::stalls::Stalls;
 use brama_core::{ClusterTime, Command, Summary};
-use brama_history::{TENTH_MS, Timeline};
+use brama_history::{TENTH_MS, Timeline, minute_of, start_of};
 use brama_proto::{convert, v1};
 use proptest::prelude::*;
 
@@ -66,8 +66,8 @@ fn failures_keep_their_start_whatever_came_before() {
 fn failures_soon_after_an_incident_do_not_include_it() {
     let mut cluster = cluster(50);
     call(&mut cluster, 20, 30);
-    call(&mut cluster, 62, 100);
-    call(&mut cluster, 4, 0);
+    call(&mut cluster, 60, 100);
+    call(&mut cluster, 6, 0);
     assert_eq!(failing_since(&cluster), None);
     for _ in 0..5 {
         call(&mut cluster, 10, 20);
@@ -139,7 +139,47 @@ fn renewals_every_23_seconds_are_one_suspension_up_to_the_last_failed_probe() {
         events: [pause(1, 0, 500)].into_iter().chain(renewals).collect(),
         ..cluster.timeline_in_memory("a")
     };
-    assert_eq!(suspensions(&timeline), [(1, 0, 1574)]);
+    // Few failures are recorded only with their tenth of a minute.
+    assert_eq!(suspensions(&timeline), [(1, 0, 1577)]);
+}
+
+#[test]
+fn a_minute_without_room_for_more_pauses_ends_no_suspension() {
+    let mut cluster = cluster(1000);
+    // The next whole minute.
+    let first = START.ms_until(start_of(minute_of(START) + 1)) / 1000;
+    call(&mut cluster, first + 48, 3);
+    call(&mut cluster, 60, 0);
+    let mut events = vec![pause(1, first, 500), pause(2, first, 500)];
+    events.extend((1..20).map(|step| pause(1, first + step, 1000)));
+    let mut timeline = Timeline {
+        events,
+        ..cluster.timeline_in_memory("a")
+    };
+    let ends = |timeline: &Timeline| {
+        let all = suspensions(timeline).into_iter();
+        all.map(|(client, _, to)| (client, to - first))
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(ends(&timeline), [(1, 20), (2, 0)]);
+    for (_, minute) in &mut timeline.minutes {
+        minute.events_left_out = 1;
+    }
+    assert_eq!(ends(&timeline), [(1, 47), (2, 0)]);
+    timeline.events.push(pause(1, first + 80, 1000));
+    assert_eq!(ends(&timeline), [(1, 81), (2, 0)]);
+}
+
+#[test]
+fn a_return_before_the_first_renewal_is_at_the_last_failed_probe() {
+    let mut cluster = cluster(1000);
+    call(&mut cluster, 72, 3);
+    call(&mut cluster, 60, 0);
+    let timeline = Timeline {
+        events: (0..60).map(|at| pause(1, at, 1000)).collect(),
+        ..cluster.timeline_in_memory("a")
+    };
+    assert_eq!(suspensions(&timeline), [(1, 0, 71)]);
 }
 
 #[test]

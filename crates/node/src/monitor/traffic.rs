@@ -38,8 +38,8 @@ pub(crate) struct Traffic {
     circuits: HashMap<CircuitName, Series>,
     /// The revision of the last sample.
     revision: u64,
-    /// The last sample with a quorum. Not in cluster time, which jumps from 0 when a new cluster has
-    /// its first entry.
+    /// The last sample with a quorum. Not in cluster time, which jumps from 0 when a new cluster
+    /// has its first entry.
     had_quorum_at: Option<Instant>,
     blindness: Blindness,
     /// The time of the last sample with a quorum.
