@@ -51,10 +51,36 @@ export async function clickAt(locator) {
       if (element.matches(':disabled, [aria-disabled="true"]')) return { ...after, obstacle: "disabled" };
       return after.x === before.x && after.y === before.y ? after : { ...after, obstacle: "moving" };
     });
-    if (!obstacle) return locator.page().mouse.click(x, y);
-    assert.ok(Date.now() < deadline, `${locator} is ${obstacle}`);
+    if (!obstacle && (await hits(locator, x, y))) return;
+    assert.ok(Date.now() < deadline, `${locator} is ${obstacle || "missed"}`);
     await sleep(100);
   }
+}
+
+/**
+ * Clicks at a position. If the element has just moved away, as when a banner goes, the click does
+ * nothing.
+ * @param {import("playwright-core").Locator} locator
+ * @param {number} x
+ * @param {number} y
+ */
+async function hits(locator, x, y) {
+  const result = await locator.evaluateHandle((element) => {
+    const result = { isHit: false, end: new AbortController() };
+    const check = (/** @type {MouseEvent} */ event) => {
+      result.isHit = event.composedPath().includes(element);
+      if (result.isHit) return;
+      event.preventDefault();
+      event.stopImmediatePropagation();
+    };
+    addEventListener("click", check, { capture: true, once: true, signal: result.end.signal });
+    return result;
+  });
+  await locator.page().mouse.click(x, y);
+  return result.evaluate(({ isHit, end }) => {
+    end.abort();
+    return isHit;
+  });
 }
 
 /**

@@ -182,6 +182,7 @@ class Operator {
     await clickAt(this.page.locator(".body .row .name").getByRole("link", { name: identifier }));
     await agree(`totals of ${identifier}`, async () => {
       const chart = this.page.locator("figure.chart");
+      if (!(await chart.isVisible())) return [await this.page.locator("#app").innerText(), "a chart"];
       const [from, text] = [await chart.getAttribute("data-from"), await chart.locator(".totals").innerText()];
       const [{ periods }] = await this.world.json("history", identifier, "--since", new Date(Number(from)).toISOString(), "--step", "1m");
       const sum = (/** @type {string[]} */ ...fields) => fields.flatMap((field) => periods.map((/** @type {any} */ period) => period[field])).reduce((a, b) => a + b, 0);
