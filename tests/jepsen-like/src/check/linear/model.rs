@@ -89,8 +89,22 @@ pub(super) struct Circuit {
     pub(super) own: Options,
     pub(super) totals: Totals,
     pub(super) reason: Option<ReasonId>,
+    /// The total of failures when `reason` was set.
+    failures_at_reason: u64,
     /// `None` if the mode is normal.
     pub(super) mode: Option<Box<ModeSetting>>,
+}
+
+impl Circuit {
+    fn set_reason(&mut self, reason: ReasonId) {
+        (self.reason, self.failures_at_reason) = (Some(reason), self.totals.failures);
+    }
+
+    /// The first failure after a closing drops the reason. The cluster's times decide which one
+    /// that is. This model lacks them, so it allows that for each failure.
+    fn can_show(&self, reason: Option<ReasonId>) -> bool {
+        reason == self.reason || (reason.is_none() && self.totals.failures > self.failures_at_reason)
+    }
 }
 
 /// A mode that is not normal.
@@ -389,6 +403,7 @@ impl State {
                 own: *policy,
                 totals: Totals::default(),
                 reason: None,
+                failures_at_reason: 0,
                 mode: None,
             });
         } else if update {
@@ -595,14 +610,14 @@ impl State {
             }
         }
         if let Some(circuit) = &mut self.circuit {
-            circuit.reason = Some(reason);
+            circuit.set_reason(reason);
         }
         true
     }
 
     fn manual(&mut self, reason: ReasonId, output: Option<&Output>) -> bool {
         if let Some(circuit) = &mut self.circuit {
-            circuit.reason = Some(reason);
+            circuit.set_reason(reason);
         }
         match output {
             None => true,
@@ -626,10 +641,10 @@ impl State {
             } => (permits.len(), *successes),
         };
         let mode = circuit.mode.as_deref();
-        let reason = match mode {
+        let has_reason = match mode {
             // Clients say it to the callers that they reject.
-            Some(setting) if setting.mode == Mode::ForcedOpen => Some(setting.reason),
-            _ => circuit.reason,
+            Some(setting) if setting.mode == Mode::ForcedOpen => view.reason == Some(setting.reason),
+            _ => circuit.can_show(view.reason),
         };
         let mode = mode.map(|setting| ModeView {
             mode: setting.mode,
@@ -642,7 +657,7 @@ impl State {
             && view.failures == circuit.failures
             && view.openings == circuit.openings
             && view.totals == circuit.totals
-            && view.reason == reason
+            && has_reason
             && view.permits as usize == permits
             && view.successes == successes
             && view.rules.is_none_or(|view| view == rules)
