@@ -15,6 +15,7 @@ const OFFLINE = ["--disable-quic", "--disable-background-networking", "--disable
 export const SCREENS = [{ width: 1280, height: 800 }, { width: 400, height: 740 }];
 /** How long a control may be covered or disabled before a click gives up. */
 const COVERED_MS = 20_000;
+const CLOSE_MS = 10_000;
 
 const AXE = readFileSync(new URL("./node_modules/axe-core/axe.min.js", import.meta.url), "utf8");
 
@@ -26,6 +27,15 @@ export function startBrowser(flags = [], without = []) {
   const executablePath = process.env.CHROMIUM;
   if (!executablePath) throw new Error("set CHROMIUM to the path of Chromium, or use tests/operations/dashboard/run");
   return chromium.launch({ executablePath, args: ["--disable-gpu", "--no-first-run", ...OFFLINE, ...flags], ignoreDefaultArgs: without });
+}
+
+/**
+ * Closes a context and its pages. Chromium can leave that unanswered, and Playwright has no
+ * deadline for it. The context then ends with the browser.
+ * @param {import("playwright-core").BrowserContext} context
+ */
+export async function closeContext(context) {
+  await Promise.race([context.close(), sleep(CLOSE_MS, undefined, { ref: false })]);
 }
 
 /**

@@ -10,7 +10,7 @@ import { after, afterEach, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 
-import { checkAccessibility, keepPicture, startBrowser } from "./browser.js";
+import { checkAccessibility, closeContext, keepPicture, startBrowser } from "./browser.js";
 import { binary, Cluster, PATIENCE_MS } from "./cluster.js";
 
 /** @typedef {import("playwright-core").Page} Page */
@@ -47,7 +47,7 @@ beforeEach(async () => {
 });
 
 afterEach(async () => {
-  await context.close();
+  await closeContext(context);
   assert.deepEqual(problems, [], "the browser reports no errors");
 });
 

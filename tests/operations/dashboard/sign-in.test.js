@@ -9,7 +9,7 @@ import { after, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 
-import { keepPicture, startBrowser } from "./browser.js";
+import { closeContext, keepPicture, startBrowser } from "./browser.js";
 import { binary, Cluster, freePorts, PATIENCE_MS } from "./cluster.js";
 import { startNginx, USER } from "./nginx.js";
 
@@ -101,7 +101,7 @@ test("people sign in with a token, which scripts cannot read", async () => {
   await page.getByRole("button", { name: "Sign out" }).click();
   await page.getByRole("heading", { name: "Sign in" }).waitFor();
   assert.deepEqual(await context.cookies(), []);
-  await context.close();
+  await closeContext(context);
 });
 
 test("the page says who is signed in, and offers only what the token allows", async () => {
@@ -138,7 +138,7 @@ test("the page says who is signed in, and offers only what the token allows", as
   await page.getByText("This circuit is not registered.").waitFor();
   await page.goto(`${URL_OF_NODE}/clients`);
   await page.getByText("No client is connected").waitFor();
-  await context.close();
+  await closeContext(context);
 });
 
 test("the dashboard works under a sub-path and behind Basic authentication", { skip: !process.env.NGINX_BIN }, async (t) => {
@@ -176,5 +176,5 @@ test("the dashboard works under a sub-path and behind Basic authentication", { s
 
   await brama("token revoke alice");
   await page.getByRole("heading", { name: "Sign in" }).waitFor();
-  await context.close();
+  await closeContext(context);
 });

@@ -9,7 +9,7 @@ import { after, afterEach, before, beforeEach, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 
-import { keepPictures, startBrowser } from "./browser.js";
+import { closeContext, keepPictures, startBrowser } from "./browser.js";
 import { binary, Cluster, freePorts, PATIENCE_MS } from "./cluster.js";
 
 /** @typedef {import("playwright-core").Page} Page */
@@ -59,7 +59,7 @@ beforeEach(async () => {
   }
 });
 
-afterEach(() => context.close());
+afterEach(() => closeContext(context));
 
 /** Runs a command as the admin, and returns what it prints. @param {string} line @param {number} [node] Its index. */
 async function brama(line, node = 2) {
@@ -199,6 +199,7 @@ test("signing out reaches a tab whose own node is down", async () => {
   await signOut(page);
   await heading(ofOtherNode, "Signed out");
   await hasNoSecret(ofOtherNode);
+  await heading(page, "Sign in");
 });
 
 test("the back button shows nothing of an ended session", async () => {
