@@ -155,7 +155,9 @@ defmodule Brama.ClusterTest do
     url = ~c"https://#{settings()[:endpoints]}/openapi.json"
     {:ok, {_, _, body}} = :httpc.request(:get, {url, headers}, tls, body_format: :binary)
     fields = Map.keys(JSON.decode!(body)["components"]["schemas"]["Policy"]["properties"])
-    assert {fields -- Brama.Policy.fields(), Brama.Policy.fields() -- fields} == {[], []}
+    of_operators = ["background_services"]
+    own = Brama.Policy.fields()
+    assert {fields -- own, own -- fields} == {of_operators, []}
   end
 
   test "no body of a response reaches the cluster", %{id: id} do

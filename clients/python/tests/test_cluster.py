@@ -60,7 +60,8 @@ def test_the_options_are_those_of_the_nodes_schema(cluster: Cluster) -> None:
     schema = cluster.request("GET", "/openapi.json")["components"]["schemas"]["Policy"]
     policy = replace(EVERY_OPTION, adaptive=True)
     assert [name for name, value in vars(policy).items() if value is None] == ["window"]
-    assert set(to_json(policy)) == set(schema["properties"])
+    of_operators = {"background_services"}
+    assert set(to_json(policy)) == set(schema["properties"]) - of_operators
 
 
 def test_threads_count_each_call_once_through_all_states(client: Client) -> None:

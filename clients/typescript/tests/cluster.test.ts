@@ -155,7 +155,8 @@ describe("with a cluster", { concurrency: 3 }, () => {
     const { components } = await cluster.request("/openapi.json");
     const { schemas } = components as { schemas: { Policy: { properties: object } } };
     const fields = Object.keys(encodePolicy({ ...ALL_OPTIONS, adaptive: true }));
-    assert.deepEqual(fields.sort(), Object.keys(schemas.Policy.properties).sort());
+    const ofOperators = ["background_services"];
+    assert.deepEqual([...fields, ...ofOperators].sort(), Object.keys(schemas.Policy.properties).sort());
   });
 
   test("a view with shedding admits its share, whatever its ramp", () => {

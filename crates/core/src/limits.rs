@@ -45,6 +45,10 @@ pub const MAX_REPORTERS: u32 = 16;
 pub const MAX_CLASSES: usize = 16;
 /// Bytes in the name of a class. The minimum is 1.
 pub const MAX_CLASS_BYTES: usize = 64;
+/// The names in `background_services`. Each has at most [`MAX_CALLER_BYTES`].
+pub const MAX_BACKGROUND_SERVICES: usize = 16;
+/// Bytes in all these names together.
+pub const MAX_BACKGROUND_BYTES: usize = 512;
 /// Bytes in the actor and the origin of a request.
 pub const MAX_CALLER_BYTES: usize = 255;
 /// Bytes in a pattern of a selector.

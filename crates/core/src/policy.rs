@@ -5,6 +5,7 @@
 //! defaults, then from the [built-in](built_in) values.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +40,10 @@ use self::table::{FIRST_OPTIONS, OPTIONS};
 
 use crate::feature_level::FeatureLevel;
 use crate::status::state::StateName;
+use crate::types::ids::Name;
+
+/// The names of services, as their clients state them.
+pub type Services = BTreeSet<Name>;
 
 /// How long a circuit stays open before it half-opens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -172,6 +177,10 @@ pub struct Policy {
     /// many calls for each client that makes calls, and a client that reaches a rate is suspended.
     #[serde(with = "crate::feature_level::since_9")]
     pub window_per_client: Option<bool>,
+    /// The services that yield first while an adaptive circuit has a limit. At most 16 names, with
+    /// 512 bytes together. The list replaces that of a lower layer, and an empty one names none.
+    #[serde(with = "crate::feature_level::since_14")]
+    pub background_services: Option<Services>,
 }
 
 /// Options that exist only for the whole cluster. Options that are `None` are inherited.

@@ -115,6 +115,32 @@ const CLASSES = {
   example: "rules such as 404=ignored, timeout=2, or none",
 };
 
+/** @type {Form} */
+const SERVICES = {
+  format: (/** @type {{ names: string[] }} */ { names }) => names.map(serviceText).join(", ") || "none",
+  parse: (text) => {
+    if (text === "none") return { names: [] };
+    const parts = [...`${text},`.matchAll(/\s*("(?:[^"\\]|\\.)+"|[^",\s][^",]*?)\s*,/gy)];
+    if (parts.reduce((length, [part]) => length + part.length, 0) <= text.length) return undefined;
+    try {
+      return { names: parts.map(([, name]) => (name.startsWith('"') ? JSON.parse(name) : name)) };
+    } catch {
+      return undefined;
+    }
+  },
+  example: "names of services such as reindex, export, or none",
+};
+
+/**
+ * The name of a service in a list. It is a string of JSON if it would read as something else.
+ * @param {string} name
+ */
+function serviceText(name) {
+  const isPlain = !["none", INHERIT, "-"].includes(name) && !/[",]/.test(name) && name.trim() === name && visible(name) === name;
+  const escape = (/** @type {string} */ unit) => `\\u${unit.charCodeAt(0).toString(16).padStart(4, "0")}`;
+  return isPlain ? name : JSON.stringify(name).replace(/[^ -~]/g, escape);
+}
+
 const YES_OR_NO = choice({ yes: true, no: false });
 const STRATEGY = choice({ fixed: "fixed", progressive: "progressive" });
 const NEXT_STATE = choice({ open: "open", closed: "closed" });
@@ -139,6 +165,7 @@ const SUBJECTS = [
       ["min_reporters", "min_reporters", "Clients from which the failures must come", COUNT],
     ],
   ],
+  ["Under a limit", [["background_services", "background_services", "Services that yield first", SERVICES]]],
   [
     "Rates and slow calls",
     [
@@ -195,7 +222,8 @@ export function isShare({ form }) {
 export function valuesOf(policy, own) {
   return SUBJECTS.map(([subject, options]) => {
     const values = options.map(([name, field, label, form]) => {
-      const value = policy[field];
+      // An effective policy leaves out an empty list.
+      const value = policy[field] ?? (form === SERVICES ? { names: [] } : undefined);
       const text = value === undefined ? "-" : form.format(value);
       return { option: { name, field, label, form }, text, isOwn: own.includes(name) };
     });

@@ -1,7 +1,10 @@
 //! The JSON schema of policy files, with which editors complete and check them. It follows from the
 //! table of options and the comments of the protocol.
 
-use brama_core::limits::{MAX_APPLIED, MAX_BINDINGS, MAX_CLASSES, MAX_NAME_BYTES, MAX_PROFILES};
+use brama_core::limits::{
+    MAX_APPLIED, MAX_BACKGROUND_SERVICES, MAX_BINDINGS, MAX_CALLER_BYTES, MAX_CLASSES, MAX_NAME_BYTES,
+    MAX_PROFILES,
+};
 use brama_core::policy::EffectivePolicy;
 use brama_core::policy::spec::{Kind, OPTIONS};
 use brama_proto::json::POOL;
@@ -101,6 +104,11 @@ fn values(kind: Kind) -> Value {
         Kind::Switch => json!({ "type": "boolean" }),
         Kind::Strategy => json!({ "enum": ["fixed", "progressive"] }),
         Kind::OpenOrClosed => json!({ "enum": ["open", "closed"] }),
+        Kind::Services => {
+            let name = json!({ "type": "string", "minLength": 1, "maxLength": MAX_CALLER_BYTES });
+            let list = json!({ "type": "array", "maxItems": MAX_BACKGROUND_SERVICES, "items": name });
+            json!({ "anyOf": [list, { "enum": ["none"] }] })
+        }
         Kind::Classes => {
             // As many classes as have a rule can also have none.
             let max = 2 * MAX_CLASSES;

@@ -4,9 +4,13 @@
 
 use brama_core::circuit::StateName;
 use brama_core::policy::spec::{Kind, OptionSpec, Value};
-use brama_core::policy::{ClassRule, ClassRules, Expiry, ExpiryStrategy, GlobalOptions, Policy, Window};
+use brama_core::policy::{
+    ClassRule, ClassRules, Expiry, ExpiryStrategy, GlobalOptions, Policy, Services, Window,
+};
 use brama_core::{Name, Refusal};
-use brama_proto::convert::{NO_CLASSES, OFF, has_months, parse_calls, parse_class_rule, parse_rate};
+use brama_proto::convert::{
+    NO_CLASSES, NO_SERVICES, OFF, has_months, parse_calls, parse_class_rule, parse_rate,
+};
 use toml_edit::Item;
 
 use crate::text::excerpt;
@@ -97,7 +101,7 @@ pub(crate) fn read(option: &OptionSpec, item: &Item, policy: &mut Policy) -> Res
     let alone = parse(option, item, Source::PolicyFile)?;
     alone.validate().map_err(|refusal| match option.kind {
         Kind::CountOrOff { .. } => format!("{}, or \"off\"", problem(refusal)),
-        Kind::Classes => problem(refusal),
+        Kind::Classes | Kind::Services => problem(refusal),
         _ => out_of_range(refusal),
     })?;
     *policy = policy.overlaid(&alone);
@@ -152,6 +156,8 @@ fn parse(option: &OptionSpec, item: &Item, source: Source) -> Result<Policy, Str
         Kind::Window => set(Value::Window(&window(item, source)?)),
         Kind::Classes if is(NO_CLASSES) => set(Value::Classes(&ClassRules::new())),
         Kind::Classes => set(Value::Classes(&classes(item, source)?)),
+        Kind::Services if is(NO_SERVICES) => set(Value::Services(&Services::new())),
+        Kind::Services => set(Value::Services(&services(item)?)),
     }
     Ok(alone)
 }
@@ -312,6 +318,24 @@ fn window(item: &Item, source: Source) -> Result<Window, String> {
     }
 }
 
+/// `["reindex", "export"]` or `"reindex,export"`. Only a list takes each name exactly as it is.
+fn services(item: &Item) -> Result<Services, String> {
+    let services = match item.as_str() {
+        Some(text) => (text.split(',').map(str::trim))
+            .map(|name| (!name.is_empty() && plain(name) != NO_SERVICES).then(|| Name::new(name)))
+            .collect(),
+        None => {
+            (item.as_array()).and_then(|list| list.iter().map(|name| name.as_str().map(Name::new)).collect())
+        }
+    };
+    services.ok_or_else(|| {
+        expected(
+            item,
+            "names of services such as [\"reindex\", \"export\"], or \"none\"",
+        )
+    })
+}
+
 /// The key of the table whose rules replace those of lower layers. A rule is never a table, so a
 /// class can have this name too.
 pub(crate) const ONLY: &str = "only";
@@ -405,6 +429,11 @@ mod tests {
                 ],
             ),
             ("classes", &["'none'", "[]", "{}"]),
+            (
+                "background_services",
+                &["['a', 'B']", "['B', 'a', 'a']", "'a,B'", "' B, a'"],
+            ),
+            ("background_services", &["[]", "'none'", "'None'"]),
             ("classes", &["{ a = 3, b = 'none' }", "['a=3', 'b=none']"]),
         ] {
             let meant = read(name, spellings[0], PolicyFile).unwrap();
@@ -417,6 +446,19 @@ mod tests {
                     );
                 }
             }
+        }
+    }
+
+    #[test]
+    fn only_a_list_names_a_service_that_a_text_would_misread() {
+        let read = |value| read("background_services", value, PolicyFile);
+        let expected = Policy::new().background_services(["none", "a,b", " c"]);
+        assert_eq!(read("['none', 'a,b', ' c']"), Ok(expected));
+        for invalid in ["''", "'a,'", "'a,none'", "[1]", "true", "{ a = 1 }"] {
+            assert!(
+                read(invalid).unwrap_err().contains("must be names of services"),
+                "{invalid}"
+            );
         }
     }
 

@@ -167,6 +167,10 @@ pub(crate) fn value(kind: Kind, value: Value<'_>) -> String {
                 false => table,
             }
         }
+        Value::Services(services) => format!(
+            "[{}]",
+            Vec::from_iter(services.iter().map(|name| quoted(name))).join(", ")
+        ),
         _ => quoted(&text),
     }
 }

@@ -45,6 +45,23 @@ test("invisible characters are shown", () => {
   assert.equal(visible("платежи 支付 é"), "платежи 支付 é");
 });
 
+test("a list of services is read as it is written", () => {
+  const read = (/** @type {string} */ text) => {
+    const form = new FormData();
+    form.set("background_services", text);
+    return changesIn(form, []).policy.background_services;
+  };
+  for (const [text, names] of /** @type {[string, string[]][]} */ ([
+    ["none", []],
+    ["reindex, nightly export", ["reindex", "nightly export"]],
+    ['"none", "a,b", " c", "d\\u200b", <b>', ["none", "a,b", " c", "d\u200b", "<b>"]],
+  ])) {
+    assert.deepEqual(read(text), { names });
+    assert.equal(changeText({ after: { background_services: { names } } }), `background_services from inherited to ${text}`);
+  }
+  for (const invalid of ["a,", ",a", "a,,b", '"a', 'a"b', '""', '"\\x"']) assert.throws(() => read(invalid), /is not/, invalid);
+});
+
 test("a form sets options, and clears those that are empty", () => {
   const form = new FormData();
   const values = {

@@ -237,7 +237,9 @@ impl Machine {
                 (code.initial_expiry_ms, code.max_expiry_ms) = (old.initial_expiry_ms, old.max_expiry_ms);
             }
             if !is_restricted {
-                layers.hand = layers.hand.without(OptionSet::differing(&before, &requested));
+                let unstated = OptionSet::OF_OPERATORS.without(OptionSet::of(&register.policy));
+                let replaced = OptionSet::differing(&before, &requested).without(unstated);
+                layers.hand = layers.hand.without(replaced);
             }
             layers
         });

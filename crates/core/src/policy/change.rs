@@ -54,7 +54,9 @@ impl PolicyChange {
     pub(crate) fn cost_bytes(&self) -> usize {
         let rules = self.before.classes.iter().chain(&self.after.classes);
         let classes = rules.flat_map(|rules| rules.keys().chain(rules.removed()));
-        768 + classes.map(|class| class.len() + 32).sum::<usize>()
+        let services = [&self.before, &self.after].map(|policy| &policy.background_services);
+        let names = classes.chain(services.into_iter().flatten().flatten());
+        768 + names.map(|name| name.len() + 32).sum::<usize>()
     }
 }
 
@@ -65,6 +67,10 @@ pub(crate) struct OptionSet(pub(crate) u64);
 impl OptionSet {
     /// The only option whose values from several layers merge.
     pub(crate) const CLASSES: Self = Self(1 << AddedOption::Classes.row());
+
+    /// The options that most clients cannot state, so that their absence from a registration says
+    /// nothing.
+    pub(crate) const OF_OPERATORS: Self = Self(1 << AddedOption::BackgroundServices.row());
 
     /// The options for which a policy leaves nothing to lower layers.
     pub(crate) fn decided_by(policy: &Policy) -> Self {

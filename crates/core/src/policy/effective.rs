@@ -2,9 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::table::stored;
+use super::table::{OPTIONS, stored};
 use super::{
-    AddedOption, ClassRules, Expiry, ExpiryStrategy, InheritedOptions, Policy, PolicyOption, Window, built_in,
+    AddedOption, ClassRules, Expiry, ExpiryStrategy, InheritedOptions, OptionSet, Origin, Policy,
+    PolicyOption, Services, Window, built_in,
 };
 use crate::feature_level::FeatureLevel;
 use crate::limits::MAX_EXPIRY_MS;
@@ -91,6 +92,9 @@ pub struct EffectivePolicy {
     /// See [`Policy::window_per_client`].
     #[serde(with = "stored::window_per_client")]
     pub window_per_client: bool,
+    /// See [`Policy::background_services`](field@Policy::background_services).
+    #[serde(with = "stored::background_services")]
+    pub background_services: Services,
     /// The [added](AddedOption) options that are set on the circuit itself, in their order.
     #[serde(with = "crate::feature_level::since_3_or_left_out")]
     pub own_added: Vec<AddedOption>,
@@ -115,19 +119,22 @@ impl Default for EffectivePolicy {
 }
 
 impl EffectivePolicy {
-    /// A policy that sets every option to its value here. It leaves out `window_per_client` if that
-    /// is built in, so that a cluster at feature level 8 accepts its own policies.
+    /// A policy that sets every option to its value here. It leaves out the options above feature
+    /// level 8 that are built in, so that a cluster of a lower level accepts its own policies.
     pub fn to_policy(&self) -> Policy {
-        let is_set = self
-            .origin(AddedOption::WindowPerClient.name())
-            .is_some_and(|origin| origin != super::Origin::BuiltIn);
+        let (values, built_in) = (self.all_values(), Self::default().all_values());
+        let left_out = OPTIONS.iter().enumerate().filter(|(_, option)| {
+            option.level > FeatureLevel::EIGHTH
+                && option.value(&values) == option.value(&built_in)
+                && self.origin(option.name) == Some(Origin::BuiltIn)
+        });
+        let left_out = OptionSet(left_out.map(|(row, _)| 1 << row).sum());
         Policy {
-            window_per_client: Some(self.window_per_client).filter(|is_on| *is_on || is_set),
             classes: Some(match self.classes.is_empty() {
                 true => ClassRules::new(),
                 false => self.classes.clone().replacing(),
             }),
-            ..self.all_values()
+            ..values.with(left_out, &Policy::new())
         }
     }
 

@@ -63,6 +63,13 @@ impl Policy {
         classes.insert(Name::new(class), rule);
         self
     }
+
+    /// Sets [`Policy::background_services`](field@Policy::background_services).
+    #[must_use]
+    pub fn background_services<'a>(mut self, services: impl IntoIterator<Item = &'a str>) -> Self {
+        self.background_services = Some(services.into_iter().map(Name::new).collect());
+        self
+    }
 }
 
 fn whole_ms(duration: Duration) -> u64 {
@@ -105,7 +112,8 @@ mod tests {
             .expiry_jitter(0.3)
             .honor_retry_after(true)
             .adaptive(true)
-            .window_per_client(true);
+            .window_per_client(true)
+            .background_services(["reindex"]);
         let classes = [
             (Name::new("timeout"), ClassRule::MaxAttempts(3)),
             (Name::new("404"), ClassRule::Ignored),
@@ -138,6 +146,7 @@ mod tests {
             honor_retry_after: Some(true),
             adaptive: Some(true),
             window_per_client: Some(true),
+            background_services: Some([Name::new("reindex")].into()),
         };
         assert_eq!(set, expected);
         assert_eq!(Policy::new().expiry(Expiry::Never).expiry, Some(Expiry::Never));

@@ -2,7 +2,7 @@
 //!
 //! For the crates of Brama. It is not a stable API.
 
-use super::{ClassRules, Expiry, ExpiryStrategy, Policy, Window};
+use super::{ClassRules, Expiry, ExpiryStrategy, Policy, Services, Window};
 use crate::feature_level::FeatureLevel;
 use crate::status::state::StateName;
 
@@ -68,6 +68,7 @@ pub enum Kind {
     Window,
     Classes,
     OpenOrClosed,
+    Services,
 }
 
 macro_rules! values {
@@ -105,6 +106,7 @@ values! {
     Window(Window),
     Classes(ClassRules),
     State(StateName),
+    Services(Services),
 }
 
 /// Expands the table. Policies are built without `..`, so a field without a row does not compile.

@@ -8,7 +8,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::setters::IntoValue;
 use super::spec::{Kind, OptionSpec, Value, options};
-use super::{ClassRules, EffectivePolicy, Expiry, ExpiryStrategy, OptionSet, Policy, Window, built_in};
+use super::{
+    ClassRules, EffectivePolicy, Expiry, ExpiryStrategy, OptionSet, Policy, Services, Window, built_in,
+};
 use crate::feature_level::{FeatureLevel, deserialize_since, serialize_since};
 use crate::limits::{MAX_HALF_OPEN_SUCCESSES, MAX_PROBES, MAX_REPORTERS};
 use crate::status::state::StateName;
@@ -107,6 +109,9 @@ options! {
         /// Whether --minimum-calls and a window of calls grow with the number of clients
         WindowPerClient, window_per_client(bool), Kind::Switch, NINTH,
             window_per_client: bool = false;
+        /// Adaptive: the services that yield first under a limit, e.g. reindex,export, or none
+        BackgroundServices, background_services, Kind::Services, FOURTEENTH,
+            background_services: Services = Services::new();
     }
 }
 

@@ -50,6 +50,13 @@ impl EffectivePolicy {
                 class.as_str()
             ));
         }
+        // A profile or the cluster can name them for those of its circuits that are adaptive.
+        let names_services = self.own_added.contains(&AddedOption::BackgroundServices);
+        if names_services && !self.background_services.is_empty() && !self.adaptive {
+            warnings.push(
+                "background_services needs adaptive: without it, there is no limit to divide".to_owned(),
+            );
+        }
         if !failure_matters(self) && !has_rates && !self.adaptive {
             warnings.push(
                 "max_attempts is off and no other rule is set: failures never open the circuit".to_owned(),

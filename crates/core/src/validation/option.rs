@@ -1,9 +1,12 @@
 //! Checks the value of one option of a policy.
 
 use crate::command::reply::Refusal;
-use crate::limits::{MAX_CLASS_BYTES, MAX_CLASSES, MAX_EXPIRY_MS, WINDOW_CALLS, WINDOW_MS};
+use crate::limits::{
+    MAX_BACKGROUND_BYTES, MAX_BACKGROUND_SERVICES, MAX_CALLER_BYTES, MAX_CLASS_BYTES, MAX_CLASSES,
+    MAX_EXPIRY_MS, WINDOW_CALLS, WINDOW_MS,
+};
 use crate::policy::spec::{Kind, OptionSpec, Value};
-use crate::policy::{ClassRule, ClassRules, Window};
+use crate::policy::{ClassRule, ClassRules, Services, Window};
 use crate::status::state::StateName;
 
 impl OptionSpec {
@@ -36,6 +39,7 @@ impl OptionSpec {
             Value::Expiry(expiry) => return expiry.validate(self.path),
             Value::Window(window) => return window.validate(),
             Value::Classes(classes) => return check_classes(classes),
+            Value::Services(services) => return check_services(self.path, services),
             Value::State(StateName::HalfOpen) => "is half_open, must be open or closed".to_owned(),
             Value::State(_) | Value::Strategy(_) | Value::Switch(_) => return Ok(()),
         };
@@ -84,6 +88,26 @@ pub(super) fn check_duration(
         )),
         _ => Ok(()),
     }
+}
+
+fn check_services(field: &'static str, services: &Services) -> Result<(), Refusal> {
+    let (count, lengths) = (services.len(), services.iter().map(|name| name.len()));
+    let total: usize = lengths.clone().sum();
+    let problem = if count > MAX_BACKGROUND_SERVICES {
+        format!("has {count} services, at most {MAX_BACKGROUND_SERVICES} are allowed")
+    } else if let Some(bytes) = lengths
+        .clone()
+        .find(|bytes| !(1..=MAX_CALLER_BYTES).contains(bytes))
+    {
+        format!("has a service of {bytes} bytes, 1 to {MAX_CALLER_BYTES} are allowed")
+    } else if total > MAX_BACKGROUND_BYTES {
+        format!("has names of {total} bytes together, at most {MAX_BACKGROUND_BYTES} are allowed")
+    } else if services.iter().any(|name| name.chars().any(char::is_control)) {
+        "has a service with control characters".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Refusal::invalid(field, problem))
 }
 
 fn check_classes(classes: &ClassRules) -> Result<(), Refusal> {

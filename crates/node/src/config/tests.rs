@@ -77,6 +77,7 @@ const COMPLETE: &str = r#"
     honor_retry_after = true
     adaptive = true
     window_per_client = true
+    background_services = ["reindex"]
     inactive_threshold = "1h"
     cleanup_interval = "1s"
     configured_inactive_threshold = "2days"
@@ -249,6 +250,7 @@ fn every_key_of_a_complete_file_is_read_and_listed() {
         honor_retry_after: Some(true),
         adaptive: Some(true),
         window_per_client: Some(true),
+        background_services: Some(["reindex".into()].into()),
     };
     assert_eq!(config.defaults.policy, policy);
     let global = GlobalOptions {

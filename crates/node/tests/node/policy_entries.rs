@@ -33,6 +33,7 @@ fn largest_entry(number: usize) -> Value {
         let rules: Map<_, _> = classes.take(8).collect();
         return json!({"name": name, "policy": {"max_attempts": number + 1, "classes": {"rules": rules}}});
     }
+    let services: Vec<_> = (0..16).map(|service| format!("{service:032}")).collect();
     let policy = json!({
         "max_attempts": number + 1, "expiry": {"ms": 30_000}, "expiry_strategy": "progressive",
         "initial_expiry_ms": 1500, "max_expiry_ms": 600_000, "backoff_factor": 1.5, "half_open_max_probes": 2,
@@ -43,7 +44,7 @@ fn largest_entry(number: usize) -> Value {
         "half_open_failures": 2,
         "half_open_timeout_ms": 60_000, "half_open_timeout_to": "closed", "ramp_duration_ms": 10_000,
         "ramp_min": 0.2, "expiry_jitter": 0.1, "honor_retry_after": true, "adaptive": false,
-        "window_per_client": true,
+        "window_per_client": true, "background_services": {"names": services},
     });
     assert_eq!(
         policy.as_object().unwrap().len(),

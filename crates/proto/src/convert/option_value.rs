@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use brama_core::circuit::StateName;
-use brama_core::policy::{ClassRule, ClassRules, Expiry, ExpiryStrategy, Policy, Window, built_in};
+use brama_core::policy::{ClassRule, ClassRules, Expiry, ExpiryStrategy, Policy, Services, Window, built_in};
 use brama_core::{Name, Refusal};
 
 use crate::v1;
@@ -57,6 +57,7 @@ conversions! {
         Window, v1::Window, window, |window| (*window).into();
         ClassRules, v1::ClassRules, class_rules, layer_rules_message;
         StateName, i32, timeout_state, |state| v1::State::from(*state).into();
+        Services, v1::Services, |message| Ok(services(message)), services_message;
     }
 }
 
@@ -80,6 +81,9 @@ conversions! {
         StateName, i32,
             |number| timeout_state(number).unwrap_or(built_in::HALF_OPEN_TIMEOUT_TO),
             SetValue::to_message;
+        Services, Option<v1::Services>,
+            |message| message.map(services).unwrap_or_default(),
+            |services| (!services.is_empty()).then(|| services_message(services));
     }
 }
 
@@ -169,6 +173,16 @@ fn class_rule(message: v1::ClassRule) -> Option<ClassRule> {
         v1::class_rule::Kind::MaxAttempts(max) => Some(ClassRule::MaxAttempts(max)),
         v1::class_rule::Kind::Ignored(true) => Some(ClassRule::Ignored),
         v1::class_rule::Kind::Ignored(false) => None,
+    }
+}
+
+fn services(message: v1::Services) -> Services {
+    message.names.into_iter().map(Name::new).collect()
+}
+
+fn services_message(services: &Services) -> v1::Services {
+    v1::Services {
+        names: services.iter().map(Name::to_string).collect(),
     }
 }
 

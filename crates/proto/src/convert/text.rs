@@ -10,6 +10,9 @@ pub const OFF: &str = "off";
 /// The text for a policy without rules of error classes, and for a class without a rule.
 pub const NO_CLASSES: &str = "none";
 
+/// The text for a list without services.
+pub const NO_SERVICES: &str = "none";
+
 /// The value of an option as people write it. `duration` formats milliseconds.
 #[doc(hidden)]
 pub fn option_text(kind: Kind, value: Value<'_>, duration: impl Fn(u64) -> String) -> String {
@@ -34,6 +37,16 @@ pub fn option_text(kind: Kind, value: Value<'_>, duration: impl Fn(u64) -> Strin
             Vec::from_iter(none.into_iter().chain(set).chain(removed)).join(",")
         }
         Value::State(state) => state.name().to_owned(),
+        Value::Services(services) if services.is_empty() => NO_SERVICES.to_owned(),
+        Value::Services(services) => Vec::from_iter(services.iter().map(|name| service_text(name))).join(","),
+    }
+}
+
+/// The name of a service in a list. It has quotes if it would read as another list.
+fn service_text(name: &str) -> String {
+    match name.eq_ignore_ascii_case(NO_SERVICES) || name.contains([',', '"']) || name.trim() != name {
+        true => format!("{name:?}"),
+        false => name.to_owned(),
     }
 }
 

@@ -164,6 +164,13 @@ pub struct ClassRules {
     #[prost(bool, tag = "3")]
     pub replace: bool,
 }
+/// Services, by the names that their clients state.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Services {
+    /// At most 16 names of 1 to 255 bytes without control characters, and 512 bytes together.
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 /// The options that are set on a circuit or for the cluster. Absent options are inherited: first
 /// from the runtime global policy (Configure without a name), then from the bootstrap defaults, then
 /// from the built-in values.
@@ -270,6 +277,11 @@ pub struct Policy {
     /// calls for each client that makes calls. Built-in: false. Needs feature level 9.
     #[prost(bool, optional, tag = "37")]
     pub window_per_client: ::core::option::Option<bool>,
+    /// The services that yield first while an adaptive circuit has a limit. The list replaces that of
+    /// a lower layer. A registration without it keeps a list that was set by hand. Built-in: none.
+    /// Needs feature level 14.
+    #[prost(message, optional, tag = "38")]
+    pub background_services: ::core::option::Option<Services>,
 }
 /// Options that exist only for the whole cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -378,6 +390,9 @@ pub struct EffectivePolicy {
     pub adaptive: bool,
     #[prost(bool, tag = "37")]
     pub window_per_client: bool,
+    /// Absent: there are none.
+    #[prost(message, optional, tag = "38")]
+    pub background_services: ::core::option::Option<Services>,
 }
 /// Options from the same source.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

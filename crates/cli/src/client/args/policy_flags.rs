@@ -74,6 +74,7 @@ fn flag(option: &'static OptionSpec, name: &'static str) -> Arg {
         Kind::Factor { .. } => flag.value_name("FACTOR"),
         Kind::Window => flag.value_name("WINDOW"),
         Kind::OpenOrClosed => flag.value_name("STATE"),
+        Kind::Services => flag.value_name("SERVICES"),
         Kind::Switch => (flag.value_name("BOOL").num_args(0..=1))
             .require_equals(true)
             .default_missing_value("true"),
@@ -130,6 +131,7 @@ fn expected(kind: Kind) -> String {
         Kind::Classes => {
             "CLASS=N, CLASS=off, CLASS=ignored or CLASS=none, such as timeout=3, or none".to_owned()
         }
+        Kind::Services => "names of services such as reindex,export, or none".to_owned(),
         Kind::Switch | Kind::Strategy | Kind::OpenOrClosed => words(kind).unwrap_or_default().join(" or "),
     }
 }

@@ -261,6 +261,15 @@ pub(crate) async fn unregister(args: Unregister) -> CommandResult {
     )?)
 }
 
+/// The options that the cluster has. It refuses the names of the others.
+async fn clearable_options(connection: &Connection) -> Result<Vec<String>, CommandError> {
+    let status = connection.call(v1::ClusterStatusRequest {}).await?;
+    // Below that level, the cluster refuses the request itself, and says why.
+    let level = FeatureLevel::from_number(status.feature_level).max(FeatureLevel::NINTH);
+    let options = OPTIONS.iter().filter(|option| option.level <= level);
+    Ok(options.map(|option| option.name.to_owned()).collect())
+}
+
 pub(crate) async fn configure(args: Configure) -> CommandResult {
     let name = match args.name.name() {
         Some(typed) => Some(names::resolve(&args.connection, typed).await?),
@@ -268,7 +277,7 @@ pub(crate) async fn configure(args: Configure) -> CommandResult {
     };
     let manual_only = !args.clear_manual.is_empty();
     let clear = match args.clear_manual.iter().any(|option| option == "all") {
-        true => OPTIONS.iter().map(|option| option.name.to_owned()).collect(),
+        true => clearable_options(&args.connection).await?,
         false => [args.clear, args.clear_manual].concat(),
     };
     if let Some(selection) = args.bulk.selection()? {

@@ -28,9 +28,12 @@ impl Feature {
 
 /// The features that a request uses.
 pub(super) fn of(request: &dyn Any) -> Vec<Feature> {
+    let policies = policy_of(request).into_iter().chain(policies_of_files(request));
     // The node explains an invalid policy.
-    let policy = convert::policy(policy_of(request).cloned()).unwrap_or_default();
-    let option = convert::newest_option(&policy).filter(|option| option.level > FeatureLevel::FIRST);
+    let valid = policies.filter_map(|policy| convert::policy(Some(policy.clone())).ok());
+    let option = (valid.filter_map(|policy| convert::newest_option(&policy)))
+        .max_by_key(|option| option.level)
+        .filter(|option| option.level > FeatureLevel::FIRST);
     Vec::from_iter(option.map(|option| Feature {
         name: option.name,
         level: option.level,
@@ -55,6 +58,23 @@ fn policy_of(request: &dyn Any) -> Option<&v1::Policy> {
     } else {
         request.downcast_ref::<v1::TryPolicyRequest>()?.policy.as_ref()
     }
+}
+
+/// The policies in the entries of files that a request applies or compares.
+fn policies_of_files(request: &dyn Any) -> Vec<&v1::Policy> {
+    let (circuits, profiles, defaults) =
+        if let Some(apply) = request.downcast_ref::<v1::ApplyPoliciesRequest>() {
+            (&apply.circuits, &apply.profiles, &apply.defaults)
+        } else if let Some(diff) = request.downcast_ref::<v1::DiffPoliciesRequest>() {
+            (&diff.circuits, &diff.profiles, &diff.defaults)
+        } else {
+            return Vec::new();
+        };
+    (circuits.iter().map(|entry| &entry.policy))
+        .chain(profiles.iter().map(|entry| &entry.policy))
+        .chain(defaults.iter().map(|entry| &entry.policy))
+        .flatten()
+        .collect()
 }
 
 /// Fails if the node with this status does not know one of the features.
@@ -130,6 +150,31 @@ mod tests {
         for (n, request) in requests.into_iter().enumerate() {
             assert_eq!(
                 [7, 8].map(|level| passes(request, level)),
+                [false, true],
+                "request {n}"
+            );
+        }
+    }
+
+    #[test]
+    fn no_file_goes_to_a_node_that_would_ignore_one_of_its_options() {
+        let policy = || Some((&brama_core::policy::Policy::new().background_services(["reindex"])).into());
+        let circuits = vec![
+            message!(CircuitEntry { policy: policy() }),
+            message!(CircuitEntry {
+                policy: adaptive(true)
+            }),
+        ];
+        let profiles = vec![message!(ProfileEntry { policy: policy() })];
+        let defaults = Some(message!(DefaultsEntry { policy: policy() }));
+        let requests: [&dyn Any; 3] = [
+            &message!(ApplyPoliciesRequest { circuits }),
+            &message!(ApplyPoliciesRequest { defaults }),
+            &message!(DiffPoliciesRequest { profiles }),
+        ];
+        for (n, request) in requests.into_iter().enumerate() {
+            assert_eq!(
+                [13, 14].map(|level| passes(request, level)),
                 [false, true],
                 "request {n}"
             );

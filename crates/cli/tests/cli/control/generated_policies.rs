@@ -80,6 +80,10 @@ impl Generator {
             Kind::OpenOrClosed => set(Value::State(&self.one_of(&[StateName::Open, StateName::Closed]))),
             Kind::Window if is_other => set(Value::Window(&Window::Calls(self.0.random_range(WINDOW_CALLS)))),
             Kind::Window => set(Value::Window(&Window::Ms(self.0.random_range(WINDOW_MS)))),
+            Kind::Services => {
+                let services = (0..self.0.random_range(0..4)).map(|number| self.name(number).into());
+                set(Value::Services(&services.collect()));
+            }
             Kind::Classes => {
                 let rules = [
                     ClassRule::Ignored,

@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use brama_core::policy::EffectivePolicy;
+use brama_core::policy::spec::OPTIONS;
 use brama_harness::size::size;
+use brama_proto::convert::option_text;
 use brama_proto::v1;
 use serde_json::Value;
 
@@ -224,9 +227,12 @@ fn shown(cluster: &OneNode) -> Vec<Shown> {
             .into_iter()
             .map(|(option, it)| (option, it.value))
             .collect();
-        values
-            .entry("window_per_client".to_owned())
-            .or_insert_with(|| "false".to_owned());
+        // The newer options have an origin only if a layer sets them.
+        let built_in = EffectivePolicy::default().all_values();
+        for option in OPTIONS {
+            let text = || option_text(option.kind, option.value(&built_in).unwrap(), |ms| ms.to_string());
+            values.entry(option.name.to_owned()).or_insert_with(text);
+        }
         values.extend(
             policy
                 .profile

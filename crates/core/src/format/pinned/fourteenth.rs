@@ -38,7 +38,7 @@ pub(super) fn batch() -> Batch {
     };
     let configure = Configure {
         name: Some(name(None, "pay")),
-        set: policy(ignoring("KeyError").without("410")),
+        set: policy(ignoring("KeyError").without("410")).background_services(["reindex"]),
         ..Configure::default()
     };
     let declare = |claim| {

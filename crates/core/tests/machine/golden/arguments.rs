@@ -198,6 +198,8 @@ impl<'a> Arguments<'a> {
             honor_retry_after: self.number("honor_retry_after")?,
             adaptive: self.number("adaptive")?,
             window_per_client: self.number("window_per_client")?,
+            background_services: (self.text("background_services"))
+                .map(|names| list(names).map(Name::new).collect()),
         })
     }
 

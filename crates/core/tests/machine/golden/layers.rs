@@ -121,6 +121,9 @@ fn values(settings: &Settings) -> String {
                 let only = if rules.replaces() { "only" } else { "" };
                 format!("{only}({})", named.collect::<Vec<_>>().join(","))
             }
+            FieldValue::Option(_, Value::Services(names)) => {
+                format!("({})", Vec::from_iter(names.iter().map(Name::as_str)).join(","))
+            }
             FieldValue::Option(_, value) => format!("{value:?}").matches(char::is_numeric).collect(),
             FieldValue::Base(base) => base.to_string(),
             FieldValue::Bindings(bindings) => bindings.len().to_string(),

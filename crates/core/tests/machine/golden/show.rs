@@ -367,7 +367,7 @@ fn added_options(policy: &EffectivePolicy) -> String {
     format!("\n  {}", shown.join(" "))
 }
 
-fn values_of_added_options(policy: &EffectivePolicy) -> [String; 18] {
+fn values_of_added_options(policy: &EffectivePolicy) -> [String; AddedOption::ALL.len()] {
     let or_off = |is_on: bool, value: String| if is_on { value } else { "off".to_owned() };
     let rate = |rate: f64| or_off(rate > 0.0, rate.to_string());
     let optional = |ms| or_off(ms > 0, duration(ms));
@@ -402,6 +402,10 @@ fn values_of_added_options(policy: &EffectivePolicy) -> [String; 18] {
         policy.honor_retry_after.to_string(),
         policy.adaptive.to_string(),
         policy.window_per_client.to_string(),
+        format!(
+            "{:?}",
+            Vec::from_iter(policy.background_services.iter().map(|name| name.as_str())).join(", ")
+        ),
     ]
 }
 

@@ -250,6 +250,7 @@ impl ReferenceModel {
             // Only from level 9 on. The rules of level 8 have no exact answers.
             adaptive: first!(adaptive).unwrap_or(false),
             window_per_client: first!(window_per_client).unwrap_or(false),
+            background_services: first!(background_services).unwrap_or_default(),
             own_added: own.added_options(),
             profile: profiles.first().map(|profile| profile.name.clone()),
             inherited: self.origins(own, profiles),

@@ -69,6 +69,9 @@ fn full_policy() -> v1::Policy {
         honor_retry_after: Some(true),
         adaptive: Some(true),
         window_per_client: Some(true),
+        background_services: Some(v1::Services {
+            names: vec!["export".to_owned(), "reindex".to_owned()],
+        }),
     }
 }
 

@@ -85,6 +85,7 @@ fn effective_policies_survive_a_round_trip() {
         honor_retry_after: true,
         adaptive: true,
         window_per_client: true,
+        background_services: ["export".into(), "reindex".into()].into(),
         own_added: options.added_options(),
         profile: Some("slow".into()),
         inherited: vec![

@@ -43,6 +43,10 @@ pub(crate) fn policy_with(
     });
     let texts = shown.map(|option| match option.value(&values) {
         Some(Value::Classes(_)) => (option.name, class_rules(&message.classes)),
+        Some(value @ Value::Services(_)) => {
+            let names = option_text(option.kind, value, exact_duration);
+            (option.name, unicode::escape_text(&names).to_string())
+        }
         Some(value) => (option.name, option_text(option.kind, value, exact_duration)),
         None => (option.name, "-".to_owned()),
     });

@@ -7,10 +7,11 @@ use serde_json::{Map, Value, json};
 
 use brama_core::event::EventSelector;
 use brama_core::limits::{
-    MAX_APPLIED, MAX_BINDINGS, MAX_CLASS_BYTES, MAX_CLASSES, MAX_EXPIRY_MS, MAX_INACTIVE_THRESHOLD_MS,
-    MAX_LISTED_OUTCOMES, MAX_METADATA_ENTRIES, MAX_METADATA_KEY_BYTES, MAX_METADATA_VALUE_BYTES, MAX_MODE_MS,
-    MAX_NAME_BYTES, MAX_OUTCOMES, MAX_PATTERN_BYTES, MAX_PROFILES, MAX_REPORT_ITEMS, MAX_SELECTOR_METADATA,
-    MAX_TOKEN_NAME_BYTES, MAX_TOKEN_SCOPES, MIN_CLEANUP_INTERVAL_MS, WINDOW_CALLS, WINDOW_MS,
+    MAX_APPLIED, MAX_BACKGROUND_SERVICES, MAX_BINDINGS, MAX_CALLER_BYTES, MAX_CLASS_BYTES, MAX_CLASSES,
+    MAX_EXPIRY_MS, MAX_INACTIVE_THRESHOLD_MS, MAX_LISTED_OUTCOMES, MAX_METADATA_ENTRIES,
+    MAX_METADATA_KEY_BYTES, MAX_METADATA_VALUE_BYTES, MAX_MODE_MS, MAX_NAME_BYTES, MAX_OUTCOMES,
+    MAX_PATTERN_BYTES, MAX_PROFILES, MAX_REPORT_ITEMS, MAX_SELECTOR_METADATA, MAX_TOKEN_NAME_BYTES,
+    MAX_TOKEN_SCOPES, MIN_CLEANUP_INTERVAL_MS, WINDOW_CALLS, WINDOW_MS,
 };
 use brama_core::policy::spec::{self, OPTIONS};
 use brama_core::policy::{AddedOption, GlobalOptions, PolicyOption};
@@ -242,6 +243,11 @@ fn limits() -> BTreeMap<String, Value> {
             "ClassRules.remove[]",
             json!({ "minLength": 1, "maxLength": MAX_CLASS_BYTES, "pattern": name["pattern"] }),
         ),
+        ("Services.names", json!({ "maxItems": MAX_BACKGROUND_SERVICES })),
+        (
+            "Services.names[]",
+            json!({ "minLength": 1, "maxLength": MAX_CALLER_BYTES, "pattern": name["pattern"] }),
+        ),
         ("ClassRule", json!({ "minProperties": 1 })),
         ("ClassRule.max_attempts", at_least_one.clone()),
         ("ClassRule.ignored", json!({ "const": true })),
@@ -447,7 +453,7 @@ fn option_limits(kind: spec::Kind) -> Option<Value> {
         K::RateOrOff => json!({ "minimum": 0, "maximum": 1 }),
         K::Strategy => json!({ "not": { "const": "unspecified" } }),
         K::OpenOrClosed => json!({ "enum": ["open", "closed"] }),
-        K::Switch | K::Expiry | K::Window | K::Classes => return None,
+        K::Switch | K::Expiry | K::Window | K::Classes | K::Services => return None,
     })
 }
 

@@ -629,8 +629,9 @@ final class ClusterTest {
       }
     }
     Json schema = get("/openapi.json").object("components").object("schemas").object("Policy");
-    assertEquals(
-        new TreeSet<>(schema.object("properties").map().keySet()), policy.json().map().keySet());
+    var options = new TreeSet<>(schema.object("properties").map().keySet());
+    options.remove("background_services"); // Operators set it.
+    assertEquals(options, policy.json().map().keySet());
     assertEquals(get("/openapi.json").object("info").text("version"), Cluster.VERSION);
     try (BramaClient client = patient().build()) {
       assertTrue(
