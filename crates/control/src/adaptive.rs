@@ -162,7 +162,12 @@ impl Adaptive {
         }
         let has_trouble = (self.traffic).count(calls, details, reporter, clients, self.is_free(), at);
         // On a follower, the phase can have a limit that nobody applies.
-        if self.is_free() || !self.applied.is_some_and(|shed| shed.shedding.rejects_calls()) {
+        if self.is_free()
+            || !self
+                .applied
+                .as_ref()
+                .is_some_and(|shed| shed.shedding.rejects_calls())
+        {
             self.streaks.count(&new, self.traffic.report_lag(clients), at);
         }
         match &mut self.phase {
@@ -172,7 +177,7 @@ impl Adaptive {
                 false
             }
             // Until the stop is applied, the calls from before it are not late.
-            Phase::Stopped(_) if !self.applied.is_some_and(|shed| shed.is_stopped) => true,
+            Phase::Stopped(_) if !self.applied.as_ref().is_some_and(|shed| shed.is_stopped) => true,
             Phase::Stopped(outage) => outage.count(calls, details, &new, from, at),
         }
     }

@@ -339,6 +339,8 @@ features! {
     names_later_outages: FOURTEENTH,
     /// The reason of a closing, or of an earlier outage, does not explain later failures.
     drops_old_reasons: FOURTEENTH,
+    /// Under a limit, some services can get less than the others.
+    divides_limits: FOURTEENTH,
 }
 
 impl Default for FeatureLevel {

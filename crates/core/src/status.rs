@@ -2,6 +2,7 @@
 //! them up.
 
 pub mod condition;
+pub mod division;
 pub mod mode;
 pub mod ramp;
 pub mod shedding;

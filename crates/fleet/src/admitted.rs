@@ -10,7 +10,10 @@
 //! ignores the stop. The cluster exempts a few healthy clients that call rarely, because their
 //! successes can show that the stop is wrong.
 
+use std::sync::Arc;
+
 use brama_core::CircuitName;
+use brama_core::status::division::Division;
 use brama_core::status::shedding::RunningLimit;
 use brama_proto::v1;
 
@@ -26,6 +29,7 @@ pub(crate) struct Admitted {
     pub(crate) share: f64,
     /// The limit, if there is one. It has a share of its own, which clients use instead.
     limit: Option<RunningLimit>,
+    division: Option<Arc<Division>>,
     /// Whether the circuit has stopped the fleet.
     is_stopped: bool,
     /// The sessions of the clients that are exempt from the share of a stop, in ascending order.
@@ -37,6 +41,7 @@ impl Admitted {
     pub(crate) const ALL: Self = Self {
         share: 1.0,
         limit: None,
+        division: None,
         is_stopped: false,
         exempt: Vec::new(),
     };
@@ -51,6 +56,7 @@ impl Admitted {
             circuit.map_or(Self::ALL, |circuit| Self {
                 share: circuit.admitted_share(),
                 limit: circuit.running_limit(),
+                division: circuit.division().cloned(),
                 is_stopped: circuit.rejection(now).is_some_and(|rejection| rejection.is_down),
                 exempt: circuit.exempt_clients().collect(),
             })
@@ -58,8 +64,9 @@ impl Admitted {
     }
 
     /// What a view tells its clients to admit. `exempt` has the sessions of the exempt clients.
-    pub(crate) fn of_view(view: &v1::CircuitView, exempt: &[u128]) -> Self {
+    pub(crate) fn of_view(view: &v1::CircuitView, exempt: &[u128], division: Option<Arc<Division>>) -> Self {
         Self {
+            division,
             is_stopped: view.rejection.as_ref().is_some_and(|rejection| rejection.down),
             exempt: exempt.to_vec(),
             share: view.shedding.as_ref().map_or(1.0, |shedding| shedding.share),

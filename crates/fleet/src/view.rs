@@ -20,6 +20,8 @@ use tokio::time::Instant;
 use brama_core::CircuitName;
 use brama_core::event::Event;
 use brama_core::machine::CircuitHealth;
+use brama_core::status::division::Division;
+use brama_core::status::shedding::{Rejection, RunningLimit};
 use brama_proto::v1;
 use brama_proto::view::{self, Sampling};
 
@@ -67,6 +69,10 @@ pub(crate) struct View {
     pub(crate) has_suspended_clients: bool,
     /// The sessions of the clients that are exempt from the current stop.
     exempt: Vec<u128>,
+    /// Set if the limit depends on the service of a client.
+    division: Option<Arc<Division>>,
+    /// For each portion of the division: its limit, and what its rejections say.
+    sides: Vec<(RunningLimit, Option<Rejection>)>,
     /// Whether the policy has a rule for a rate, and computes that rate from a window of calls.
     pub(crate) has_call_window: bool,
     /// Whether the circuit's window of calls is strained.
@@ -190,8 +196,9 @@ impl Known {
         let suspended = view.suspended(replica, name, sessions);
         (self.has_suspension, self.is_calm) = (suspended.is_some(), view.is_calm);
         self.only_samples = view.only_samples && suspended.is_none();
-        // A suspended or exempt client gets a view of its own. All others get the common one.
-        let own = suspended.or_else(|| view.exempted(sessions));
+        let own = suspended
+            .or_else(|| view.exempted(sessions))
+            .or_else(|| view.of_service(replica, sessions));
         if self.has_tag(&own.as_ref().unwrap_or(&view.message).tag) {
             return None;
         }
@@ -211,7 +218,22 @@ impl Known {
 impl View {
     /// How many calls this view lets the clients of an adaptive circuit admit.
     pub(crate) fn admitted(&self) -> Admitted {
-        Admitted::of_view(&self.message, &self.exempt)
+        Admitted::of_view(&self.message, &self.exempt, self.division.clone())
+    }
+
+    /// The view for the client with these sessions, if the limit is divided and its service known.
+    fn of_service(&self, replica: &impl LocalState, sessions: &[u128]) -> Option<v1::CircuitView> {
+        let division = self.division.as_ref()?;
+        let side = replica.read(|machine| {
+            let service = sessions.iter().find_map(|id| machine.service_of(*id))?;
+            Some(division.side_of(service, sessions))
+        })?;
+        let (limit, rejection) = self.sides.get(side)?;
+        let mut message = self.message.clone();
+        message.limit = Some((*limit).into());
+        message.rejection = rejection.as_ref().map(view::rejection);
+        message.tag = view::tag(&message, &self.message.tag);
+        Some(message)
     }
 
     /// The view for the client with these sessions, if that client is exempt from the stop.
@@ -296,10 +318,17 @@ pub(crate) fn build(
         if let Some(report) = message.report.as_mut().filter(|_| is_calm) {
             calm::reduce_samples(report);
         }
-        // An exemption changes the view's `limit`, so without one no client is exempt.
-        let stopped = message.limit.and_then(|_| machine.health(name));
+        // Exemptions and divisions change the view's `limit`, so they need one.
+        let limited = message.limit.and_then(|_| machine.health(name));
+        let division = limited.and_then(CircuitHealth::division);
+        let rejection = |portion| limited?.rejection_under(Some(portion), now);
+        let portions = division.into_iter().flat_map(|division| division.portions());
         let built = View {
-            exempt: stopped
+            division: division.cloned(),
+            sides: portions
+                .map(|portion| (portion.limit, rejection(portion)))
+                .collect(),
+            exempt: limited
                 .into_iter()
                 .flat_map(CircuitHealth::exempt_clients)
                 .collect(),

@@ -13,7 +13,7 @@ use brama_core::command::query::CircuitStatus;
 use brama_core::event::Event;
 use brama_core::machine::Suspension;
 use brama_core::policy::{ClassRule, EffectivePolicy, Origin, Window, class_entry, relevance};
-use brama_core::status::shedding::SheddingCause;
+use brama_core::status::shedding::{Rejection, SheddingCause};
 use brama_core::{CircuitName, ClusterTime, Machine};
 
 use crate::v1;
@@ -137,15 +137,8 @@ pub fn of_machine(
             status: Some((&status).into()),
             rejection: (status.obeyed_shedding())
                 .and_then(|_| machine.health(name)?.rejection(now))
-                .map(|rejection| {
-                    Box::new(v1::ViewRejection {
-                        down: rejection.is_down,
-                        retry_after_ms: rejection.retry_after_ms,
-                        spacing_ms: rejection.backlog.map_or(0, |backlog| backlog.spacing_ms),
-                        max_backlog_ms: rejection.backlog.map_or(0, |backlog| backlog.longest_ms),
-                        reason: rejection.reason.as_deref().map(str::to_owned),
-                    })
-                }),
+                .as_ref()
+                .map(rejection),
             ..of_status(&status, now, sampling)
         },
         None => missing(&machine.global_config().1),
@@ -161,6 +154,17 @@ pub fn of_machine(
         revision: machine.revision(),
         ..view
     }
+}
+
+/// What a view says about the calls that its shedding rejects.
+pub fn rejection(rejection: &Rejection) -> Box<v1::ViewRejection> {
+    Box::new(v1::ViewRejection {
+        down: rejection.is_down,
+        retry_after_ms: rejection.retry_after_ms,
+        spacing_ms: rejection.backlog.map_or(0, |backlog| backlog.spacing_ms),
+        max_backlog_ms: rejection.backlog.map_or(0, |backlog| backlog.longest_ms),
+        reason: rejection.reason.as_deref().map(str::to_owned),
+    })
 }
 
 /// The view of a registered circuit, without `name`, `tag`, `revision`, `reason`, `suspension`,

@@ -97,7 +97,7 @@ impl Adaptive {
 
     /// The transition from a stop whose search has had an answer.
     fn recovery(&self, outage: &Outage, fleet: &Fleet) -> Transition {
-        let shedding = self.applied.map(|shed| shed.shedding);
+        let shedding = self.applied.as_ref().map(|shed| shed.shedding);
         let mut limit = Limit::after_stop(self.capacity, fleet);
         // The search has grown while the answer was on its way.
         let searching = shedding.map_or(0.0, |shedding| shedding.share()) * fleet.demand.total;
@@ -178,7 +178,7 @@ impl Adaptive {
 
     /// Takes the phase of an applied decision that is not this controller's own. `is_new`: whether
     /// that decision has only just been applied.
-    pub(super) fn adopt_phase(&mut self, shed: Shed, is_new: bool, now: ClusterTime) {
+    pub(super) fn adopt_phase(&mut self, shed: &Shed, is_new: bool, now: ClusterTime) {
         match &mut self.phase {
             Phase::Stopped(_) if shed.is_stopped => {}
             _ if shed.is_stopped => self.enter_stopped(Failures::HANGING, 0.0, now),

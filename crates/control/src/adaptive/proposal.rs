@@ -49,8 +49,8 @@ impl Adaptive {
     pub(super) fn follow_applied(&mut self, evaluation: &Evaluation) {
         let now = evaluation.now;
         let applied = evaluation.circuit.shed.map(|(shed, _)| shed);
-        let before = std::mem::replace(&mut self.applied, applied);
-        let has_changed = before != applied;
+        let before = std::mem::replace(&mut self.applied, applied.cloned());
+        let has_changed = before.as_ref() != applied;
         let own = (self.pending).take_if(|own| has_changed || own.at.plus_ms(PENDING_MS) <= now);
         if !has_changed && own.is_none() {
             return;
@@ -62,11 +62,14 @@ impl Adaptive {
         };
         // Below feature level 11, a decision loses its wait.
         let is_lost = !evaluation.circuit.stores_waits && !shed.shedding.rejects_calls();
-        let own_wait = own.as_ref().and_then(|own| own.shed?.wait).filter(|_| is_lost);
+        let own_wait = own
+            .as_ref()
+            .and_then(|own| own.shed.as_ref()?.wait)
+            .filter(|_| is_lost);
         if let (None, Some(wait)) = (before.and_then(|shed| shed.wait), shed.wait.or(own_wait)) {
             self.waits.insert(wait, now);
         }
-        if own.is_some_and(|own| are_alike(own.shed, applied)) {
+        if own.is_some_and(|own| are_alike(own.shed.as_ref(), applied)) {
             return;
         }
         self.capacity = shed.shedding.capacity.map(|calls| calls as f64);
@@ -87,7 +90,7 @@ impl Adaptive {
     ) {
         let at = evaluation.now;
         let shed = self.decide_shedding(evaluation, demand);
-        if !are_alike(shed, self.applied) {
+        if !are_alike(shed.as_ref(), self.applied.as_ref()) {
             let reason = reason.unwrap_or_else(|| self.usual_reason(demand, at));
             self.pending = Some(Box::new(Pending { shed, reason, at }));
         }
@@ -96,8 +99,11 @@ impl Adaptive {
     /// Adds the action for the pending decision, or else renews the lease of the applied one.
     pub(super) fn propose(&self, evaluation: &mut Evaluation) {
         let (shed, reason) = match (self.pending.as_deref(), renewal(evaluation)) {
-            (Some(pending), _) => (pending.shed, pending.reason.clone()),
-            (None, Verdict::Met(shed)) => (Some(shed), Rule::Renew.with([("share", shed.shedding.share())])),
+            (Some(pending), _) => (pending.shed.clone(), pending.reason.clone()),
+            (None, Verdict::Met(shed)) => (
+                Some(shed.clone()),
+                Rule::Renew.with([("share", shed.shedding.share())]),
+            ),
             (None, Verdict::NotBefore(at)) => return evaluation.schedule(at),
             (None, Verdict::NotMet) => return,
         };
@@ -137,6 +143,7 @@ impl Adaptive {
             client_rate: 0.0,
             retry_at: None,
             needs_success: self.is_stopped() && evaluation.has_regular_successes,
+            division: None,
             wait: self.waits.proposed.take(),
         };
         let admitted = match &self.phase {
@@ -169,12 +176,12 @@ impl Adaptive {
             Some(_) => OVERLOAD_TAIL_MS,
             None => OUTAGE_TAIL_MS,
         };
-        self.applied.map(|_| self.limited_at.plus_ms(tail_ms))
+        self.applied.as_ref().map(|_| self.limited_at.plus_ms(tail_ms))
     }
 }
 
 /// Met when the applied shedding needs a new lease.
-fn renewal(evaluation: &Evaluation) -> Verdict<Shed> {
+fn renewal<'a>(evaluation: &Evaluation<'a>) -> Verdict<&'a Shed> {
     let Some((shed, ends_at)) = evaluation.circuit.shed else {
         return Verdict::NotMet;
     };
@@ -183,7 +190,7 @@ fn renewal(evaluation: &Evaluation) -> Verdict<Shed> {
 }
 
 /// Whether two decisions are so similar that clients would hardly notice a change.
-fn are_alike(a: Option<Shed>, b: Option<Shed>) -> bool {
+fn are_alike(a: Option<&Shed>, b: Option<&Shed>) -> bool {
     let (Some(a), Some(b)) = (a, b) else {
         return a.is_none() && b.is_none();
     };
@@ -192,7 +199,7 @@ fn are_alike(a: Option<Shed>, b: Option<Shed>) -> bool {
     } else {
         LIMIT_TOLERANCE
     };
-    let numbers = |shed: Shed| {
+    let numbers = |shed: &Shed| {
         let limit = shed.limit.unwrap_or_default();
         [shed.shedding.share(), limit.running, limit.rate, limit.share]
     };

@@ -19,6 +19,7 @@ use crate::event::incident::{Ending, LimitEffect, SuspendedFleet, Trigger};
 use crate::event::{DecidingRule, RuleKind};
 use crate::feature_level::FeatureLevel;
 use crate::policy::deployment::ReleaseChoice;
+use crate::status::division::Division;
 use crate::status::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
 use crate::types::ids::{CircuitId, Name};
 use crate::types::time::ClusterTime;
@@ -40,8 +41,8 @@ pub struct Decision {
 impl Decision {
     /// Whether the client with this session rejects its calls afterwards.
     pub fn stops(&self, session: u128) -> bool {
-        match self.action {
-            Action::Suspend { client, .. } => client == session,
+        match &self.action {
+            Action::Suspend { client, .. } => *client == session,
             Action::Open { .. } => true,
             Action::Shed { shed, .. } => shed.is_stopped,
             _ => false,
@@ -138,6 +139,7 @@ impl Action {
                 FeatureLevel::TWELFTH
             }
             Self::Remember(_) | Self::EndThrottling => FeatureLevel::THIRTEENTH,
+            Self::Shed { shed, .. } if shed.division.is_some() => FeatureLevel::FOURTEENTH,
             Self::Shed { shed, .. }
                 if shed.shedding.cause == SheddingCause::Throttling
                     || shed.retry_at.is_some()
@@ -151,7 +153,7 @@ impl Action {
 }
 
 /// What an adaptive circuit admits.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Shed {
     /// The share and its cause. A shedding that lasts keeps its start.
     pub shedding: Shedding,
@@ -176,6 +178,9 @@ pub struct Shed {
     /// but only a success ends its incident.
     #[serde(with = "crate::feature_level::since_12")]
     pub needs_success: bool,
+    /// Only with a `limit`, and never for a stop.
+    #[serde(with = "crate::feature_level::since_14")]
+    pub division: Option<Arc<Division>>,
 }
 
 /// How long the controller tries no further limit. Only the controllers of other nodes read it.
@@ -193,7 +198,7 @@ pub struct LimitWait {
 
 impl Shed {
     /// The nearest decision that clients can obey. A limit that makes no sense is left out, so
-    /// that the share applies.
+    /// that the share applies. So is such a division.
     ///
     /// A command has the decisions for many circuits. So one bad number must not have it refused.
     #[must_use]
@@ -201,6 +206,9 @@ impl Shed {
         self.shedding.share_ppm = self.shedding.share_ppm.clamp(1, ALL_CALLS);
         let limit = self.limit.filter(|_| self.shedding.rejects_calls());
         self.limit = limit.and_then(RunningLimit::bounded);
+        let can_divide = self.limit.is_some() && !self.is_stopped;
+        self.division
+            .take_if(|division| !can_divide || !division.is_valid());
         for rate in [&mut self.rate, &mut self.client_rate] {
             if !(0.0..f64::INFINITY).contains(rate) {
                 *rate = 0.0;

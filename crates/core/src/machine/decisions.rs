@@ -45,11 +45,13 @@ pub struct ControlledCircuit<'a> {
     /// The last open period in milliseconds, if the controller has chosen it.
     pub period_ms: Option<u64>,
     /// What it admits, and when that ends without another decision.
-    pub shed: Option<(Shed, ClusterTime)>,
+    pub shed: Option<&'a (Shed, ClusterTime)>,
     /// Whether an order of probes applies during a stop.
     pub exempts_from_stops: bool,
     /// Whether `shed` keeps the wait of its decision.
     pub stores_waits: bool,
+    /// Whether `shed` can have a division.
+    pub divides_limits: bool,
     /// The incident that lasts, with the counts of its start.
     pub incident: Option<&'a Incident>,
     /// Whether the feature level has the actions for incidents.
@@ -122,9 +124,10 @@ impl Machine {
             generation: circuit.generation,
             waiting: circuit.waiting(resolved.rules(self.state.feature_level, self.state.time, draw)),
             grace_ends_at: fleet.grace.map(|grace| grace.ends_at),
-            shed: fleet.shed.as_deref().copied(),
+            shed: fleet.shed.as_deref(),
             exempts_from_stops: self.state.feature_level.exempts_from_stops(),
             stores_waits: self.state.feature_level.has_shed_details(),
+            divides_limits: self.state.feature_level.divides_limits(),
             incident: circuit.ongoing_incident().map(|ongoing| &ongoing.at_start),
             describes_incidents: self.state.feature_level.describes_incidents(),
             has_mode: circuit.mode_setting().is_some(),

@@ -1,5 +1,7 @@
 //! Reads what monitoring needs of many circuits, without resolving their policies.
 
+use std::sync::Arc;
+
 use super::Machine;
 use crate::circuit::Circuit;
 use crate::event::incident::{BEFORE_INCIDENT_MS, Incident};
@@ -7,6 +9,7 @@ use crate::event::{Event, EventSubkind};
 use crate::report::Totals;
 use crate::selector::Selector;
 use crate::status::condition::Condition;
+use crate::status::division::{Division, Portion};
 use crate::status::mode::Mode;
 use crate::status::shedding::{Rejection, RunningLimit, Shedding, stated_retry_after_ms};
 use crate::status::state::StateName;
@@ -47,7 +50,16 @@ impl<'a> CircuitHealth<'a> {
 
     /// What a caller learns whose call its shedding rejects. `None`: that rejects no calls.
     pub fn rejection(self, now: ClusterTime) -> Option<Rejection> {
-        let shedding = self.shedding().filter(|_| self.admitted_share() < 1.0)?;
+        self.rejection_under(None, now)
+    }
+
+    /// As [`CircuitHealth::rejection`], for the clients that get this portion of a division.
+    pub fn rejection_under(self, portion: Option<Portion>, now: ClusterTime) -> Option<Rejection> {
+        let mut shedding = self.shedding().filter(|_| self.admitted_share() < 1.0)?;
+        let mut client_rate = self.0.shed().map_or(0.0, |shed| shed.client_rate);
+        if let Some(portion) = portion {
+            (shedding.share_ppm, client_rate) = (portion.share_ppm, portion.client_rate);
+        }
         let is_down = self.0.has_trickle();
         let is_of_incident = |at: ClusterTime| at.plus_ms(BEFORE_INCIDENT_MS) >= shedding.since;
         let usual_ms = match is_down {
@@ -60,7 +72,7 @@ impl<'a> CircuitHealth<'a> {
         Some(Rejection {
             is_down,
             retry_after_ms: usual_ms.max(stated_ms.unwrap_or(0)),
-            backlog: (self.0.shed().filter(|_| spreads)).and_then(|shed| shedding.backlog(shed.client_rate)),
+            backlog: shedding.backlog(client_rate).filter(|_| spreads),
             reason: (self.0.last_reason.clone())
                 .filter(|_| self.last_failure_at().is_some_and(is_of_incident)),
         })
@@ -109,6 +121,11 @@ impl<'a> CircuitHealth<'a> {
     /// The limit of running calls that belongs to [`CircuitHealth::shedding`].
     pub fn running_limit(self) -> Option<RunningLimit> {
         self.0.running_limit()
+    }
+
+    /// The limits that replace [`CircuitHealth::running_limit`] for the clients of known services.
+    pub fn division(self) -> Option<&'a Arc<Division>> {
+        self.0.shed()?.division.as_ref()
     }
 
     /// Whether it has been adaptive at its last report.

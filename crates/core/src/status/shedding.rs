@@ -145,8 +145,9 @@ pub struct RunningLimit {
 }
 
 impl RunningLimit {
+    /// The nearest limit that clients can obey.
     /// `None`: a number is negative or not finite, or no call would pass.
-    pub(crate) fn bounded(self) -> Option<Self> {
+    pub fn bounded(self) -> Option<Self> {
         let numbers = [self.running, self.rate, self.share, self.total];
         let are_valid = numbers.iter().all(|number| (0.0..f64::INFINITY).contains(number));
         (are_valid && self.share > 0.0).then_some(Self {

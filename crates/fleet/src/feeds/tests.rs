@@ -82,6 +82,7 @@ impl Node {
         // Only the limit and `is_stopped` matter to the tests. The other values are arbitrary.
         let shed = Shed {
             needs_success: false,
+            division: None,
             shedding: Shedding {
                 share_ppm: 500_000,
                 cause: SheddingCause::Overload,

@@ -99,6 +99,7 @@ fn shedding() -> Scenario {
     let shed = |is_stopped| Action::Shed {
         shed: Shed {
             needs_success: false,
+            division: None,
             shedding: Shedding {
                 share_ppm: ALL_CALLS / 2,
                 cause: SheddingCause::Overload,

@@ -83,7 +83,7 @@ impl Circuit {
             }
             (Action::OrderProbes(order), _) if takes_order => fleet.probe_order = Some(order.clone()),
             // Sets how many calls pass. That ends after `lease_ms` unless the controller renews it.
-            (Action::Shed { shed, lease_ms }, true) => self.set_shed(*shed, *lease_ms, rules, effect),
+            (Action::Shed { shed, lease_ms }, true) => self.set_shed(shed.clone(), *lease_ms, rules, effect),
             (Action::EndShedding, true) => self.end_shedding(rules, effect),
             // After a stop, the *incident*, the record of the outage, stays open until a call
             // succeeds. Here the controller has seen another answer that shows the recovery.

@@ -200,7 +200,10 @@ impl Circuit {
             (shed.client_rate, shed.wait) = (0.0, None);
         }
         shed.shedding.since = before.map_or(rules.now, |before| before.since);
-        fleet.shed = Some(Box::new((shed, rules.now.plus_ms(lease_ms.min(MAX_LEASE_MS)))));
+        fleet.shed = Some(Box::new((
+            shed.clone(),
+            rules.now.plus_ms(lease_ms.min(MAX_LEASE_MS)),
+        )));
         if !shed.is_stopped {
             // This field names the clients that are exempt from a stop, and there is no stop.
             fleet.probe_order = None;

@@ -134,6 +134,7 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
         is_stopped: true,
         client_rate: if level.has_shed_details() { 31.0 } else { 0.0 },
         needs_success: level.pages_for_harm(),
+        division: None,
         retry_at: level.follows_throttling().then_some(TIME),
         wait: level.has_shed_details().then_some(LimitWait {
             sign: 2,

@@ -90,6 +90,7 @@ fn shed(arguments: &mut Arguments<'_>, now: ClusterTime) -> Result<Shed> {
         client_rate: arguments.number("client_rate")?.unwrap_or(0.0),
         wait: None,
         needs_success: arguments.number("needs_success")?.unwrap_or(false),
+        division: None,
         retry_at: arguments.duration("retry_in")?.map(|ms| now.plus_ms(ms)),
         shedding: Shedding {
             share_ppm: (share * f64::from(ALL_CALLS)) as u32,

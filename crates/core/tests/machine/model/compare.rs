@@ -332,7 +332,7 @@ impl Pair {
                 .iter()
                 .map(|(_, until)| *until)
                 .chain(circuit.mode.as_ref().and_then(|mode| mode.ends_at))
-                .chain(circuit.fleet.shed.map(|(_, end)| end))
+                .chain(circuit.fleet.shed.as_ref().map(|(_, end)| *end))
                 .chain(circuit.status.expires_at)
                 .chain(circuit.status.half_open_until);
             for deadline in deadlines {

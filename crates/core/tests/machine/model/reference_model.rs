@@ -174,7 +174,7 @@ impl ReferenceModel {
         let (at, now) = (self.find(name)?, self.shown_at);
         let circuit = &self.circuits[at];
         let policy = self.policy_at(at);
-        let shed = circuit.fleet.shed.filter(|_| policy.adaptive);
+        let shed = circuit.fleet.shed.as_ref().filter(|_| policy.adaptive);
         let status = CircuitStatus {
             shedding: circuit.fleet.shedding().filter(|_| policy.adaptive),
             limit: shed.and_then(|(shed, _)| shed.limit),
@@ -505,7 +505,7 @@ impl ReferenceModel {
         for circuit in &self.circuits {
             let (id, generation) = (CircuitId(circuit.id), circuit.status.generation);
             let checks = circuit.check_at.into_iter().chain(circuit.fleet.deadline());
-            let checks = checks.chain(circuit.fleet.shed.map(|(_, end)| end));
+            let checks = checks.chain(circuit.fleet.shed.as_ref().map(|(_, end)| *end));
             if let Some(until) = circuit.status.expires_at.or(checks.min()) {
                 let due = Due::Expiry {
                     circuit: id,

@@ -148,6 +148,7 @@ impl Episode {
             client_rate: 0.0,
             retry_at: None,
             needs_success: false,
+            division: None,
             wait: None,
         }
     }

@@ -136,6 +136,7 @@ fn shed() -> impl Strategy<Value = Action> {
                 retry_at: None,
                 wait: None,
                 needs_success: false,
+                division: None,
             };
             Action::Shed { shed, lease_ms }
         },

@@ -14,11 +14,11 @@ use super::{Call, ReferenceModel, TEN_MINUTES};
 
 impl Fleet {
     pub(super) fn shedding(&self) -> Option<Shedding> {
-        let lifted = self.unanswered_stop.map(|stop| Shedding {
+        let lifted = self.unanswered_stop.as_ref().map(|stop| Shedding {
             share_ppm: ALL_CALLS,
             ..stop.shedding
         });
-        self.shed.map(|(shed, _)| shed.shedding).or(lifted)
+        self.shed.as_ref().map(|(shed, _)| shed.shedding).or(lifted)
     }
 }
 
@@ -28,7 +28,7 @@ impl ReferenceModel {
         let (fleet, mode) = (&self.circuits[at].fleet, &self.circuits[at].mode);
         fleet.shedding().filter(|_| self.has_level_10)?;
         let is_stopped =
-            fleet.unanswered_stop.is_some() || fleet.shed.is_some_and(|(shed, _)| shed.is_stopped);
+            fleet.unanswered_stop.is_some() || fleet.shed.as_ref().is_some_and(|(shed, _)| shed.is_stopped);
         Some(match (mode, is_stopped) {
             (Some(_), _) => Condition::Forced,
             (None, true) => Condition::Down,
@@ -95,7 +95,11 @@ impl ReferenceModel {
 
     /// Returns the shedding whose lease is over.
     pub(super) fn end_lease(&mut self, at: usize) -> Option<Shed> {
-        self.circuits[at].fleet.shed.filter(|(_, end)| *end <= self.now)?;
+        self.circuits[at]
+            .fleet
+            .shed
+            .as_ref()
+            .filter(|(_, end)| *end <= self.now)?;
         self.reached.push("a lease ends");
         self.end_shed(at)
     }
@@ -103,14 +107,21 @@ impl ReferenceModel {
     pub(super) fn shed(&mut self, at: usize, mut shed: Shed, lease_ms: u64) {
         let circuit = &mut self.circuits[at];
         let before = circuit.fleet.shedding();
-        let stops = shed.is_stopped && circuit.fleet.shed.is_none_or(|(before, _)| !before.is_stopped);
+        let stops = shed.is_stopped
+            && circuit
+                .fleet
+                .shed
+                .as_ref()
+                .is_none_or(|(before, _)| !before.is_stopped);
         shed.shedding.since = before.map_or(self.now, |before| before.since);
-        circuit.fleet.shed = Some((shed, self.now.plus_ms(lease_ms)));
+        circuit.fleet.shed = Some((shed.clone(), self.now.plus_ms(lease_ms)));
         let was_overload = before.is_some_and(|before| before.cause == SheddingCause::Overload);
         match shed.shedding.cause {
-            SheddingCause::Outage if stops && self.has_level_10 => circuit.fleet.unanswered_stop = Some(shed),
+            SheddingCause::Outage if stops && self.has_level_10 => {
+                circuit.fleet.unanswered_stop = Some(shed.clone())
+            }
             SheddingCause::Outage if shed.is_stopped && was_overload && self.has_level_14 => {
-                circuit.fleet.unanswered_stop = Some(shed);
+                circuit.fleet.unanswered_stop = Some(shed.clone());
             }
             SheddingCause::Outage => {}
             _ => circuit.fleet.unanswered_stop = None,
