@@ -163,7 +163,7 @@ impl FeatureLevel {
     ///   circuits that the leader has [offered](crate::command::offer::Offer).
     /// - An incident that began with a limit names an outage once its shedding does.
     /// - The first failure of a closed circuit drops a reason from before the closing.
-    /// - The option `background_services`.
+    /// - A limit can be [divided](crate::status::division), and the option `background_services`.
     pub const FOURTEENTH: Self = Self(14);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::FOURTEENTH;

@@ -140,8 +140,8 @@ export class Model {
       const found = listed.get(key);
       const isSettled = !found && (circuit.condition === "healthy" || circuit.state !== "closed" || circuit.mode);
       if (isSettled || (circuit.condition_revision ?? circuit.revision) > revision) continue;
-      const { condition = "healthy", admitted_share: share, shedding, limit } = found ?? {};
-      this.set({ ...circuit, condition, condition_revision: revision, admitted_share: share, shedding, limit });
+      const { condition = "healthy", admitted_share: share, shedding, limit, division } = found ?? {};
+      this.set({ ...circuit, condition, condition_revision: revision, admitted_share: share, shedding, limit, division });
     }
   }
 
@@ -324,7 +324,7 @@ function changed(circuit, event) {
   // No event has the condition `failing`.
   if (after.condition === "healthy" && ["suspension", "wrong_requests"].includes(after.incident?.rule ?? "")) Object.assign(after, { condition: "failing", condition_revision: event.revision });
   // An event has no limit, and the last one belongs to another share.
-  if (event.shedding) return { ...after, limit: undefined, shedding: event.subtype === "shedding_ended" ? undefined : event.shedding };
+  if (event.shedding) return { ...after, limit: undefined, division: undefined, shedding: event.subtype === "shedding_ended" ? undefined : event.shedding };
   // A transition ends the shedding.
   if (event.generation !== circuit.generation) after.shedding = undefined;
   if (event.type === "success") after.last_success_at = event.time;

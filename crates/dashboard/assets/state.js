@@ -1,6 +1,7 @@
 // Describes the condition and the state of a circuit, and its events, in words.
 
 import { NEVER_OPENS } from "./class-rules.js";
+import { divisionMeaning, whoYields } from "./division.js";
 import { clock, counted, number, percent, rate, roughly, visible } from "./format.js";
 
 /** @typedef {import("./types.js").Circuit} Circuit */
@@ -105,6 +106,7 @@ function admits(circuit) {
   if (shedding?.throttled && condition === "down") return `${part}, throttled`;
   if (condition === "down" && shedding) return `stopped for ${causeOf(shedding)}`;
   if (!limit) return `${part}, ${shedding?.cause ?? "ramp"}`;
+  if (circuit.division) return `${part}, ${whoYields(circuit.division)}`;
   return `${part}, ${limit.rate > 0 ? `${rate(limit.rate)}/s each` : `limit ${number(fleetCalls(limit))}`}`;
 }
 
@@ -146,6 +148,7 @@ function sheddingMeaning(circuit, { share, reason, capacity, throttled }) {
   const passes = `${admitted === undefined ? "Only some" : percent(admitted)} of the calls pass, because ${reason}.`;
   if (condition === "down") return `Calls are stopped. ${passes} They show when it is back.`;
   const answers = capacity === undefined || circuit.shedding?.cause !== "overload" ? "" : ` It answered about ${counted(capacity, "call")} a second.`;
+  if (limit && circuit.division) return `${passes}${answers} ${divisionMeaning(circuit.division)}`;
   return `${passes}${answers}${limit ? limitMeaning(limit) : ""}`;
 }
 

@@ -73,6 +73,12 @@
  * @property {Incident} [last_incident] The last one that has ended. The dashboard adds it.
  * @property {Shedding} [shedding] With a mode: what the circuit would admit.
  * @property {RunningLimit} [limit] It belongs to `shedding`.
+ * @property {Division} [division] It replaces `limit`.
+ *
+ * @typedef {{ running: number, rate: number }} ClientLimit The calls that one replica may run at a
+ *   time, and those that it may begin in a second, or 0.
+ * @typedef {{ services: string[], cause: string, limit: ClientLimit, spared_clients: number }} Yielding
+ * @typedef {{ yielding: Yielding[], others: ClientLimit }} Division
  *
  * @typedef {{ total: number, rate: number }} RunningLimit `total`: the calls that the fleet may run at a
  *   time. `rate`: those that one replica may begin in a second, or 0.

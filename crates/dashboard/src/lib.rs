@@ -38,6 +38,7 @@ const FILES: &[(&str, &str)] = files!(
     "commands.js"
     "dialog.js"
     "dialogs.js"
+    "division.js"
     "doubt.js"
     "event-stream.js"
     "events.js"

@@ -45,6 +45,29 @@ test("invisible characters are shown", () => {
   assert.equal(visible("платежи 支付 é"), "платежи 支付 é");
 });
 
+test("a division names who yields, both limits, and why", () => {
+  const reindex = { services: ["re\u202eindex"], cause: "crowding", limit: { running: 1, rate: 1.24 }, spared_clients: 0 };
+  const jobs = { services: ["a", "b", "c", "d"], cause: "background", limit: { running: 1, rate: 0 }, spared_clients: 2 };
+  const divided = (/** @type {(typeof reindex)[]} */ yielding, condition = "limited") =>
+    /** @type {any} */ ({
+      state: "closed",
+      condition,
+      admitted_share: 0.45,
+      shedding: { share: 0.4, cause: "overload", reason: "the dependency is overloaded" },
+      limit: { total: 9, rate: 2 },
+      division: { yielding, others: { running: 2, rate: 5 } },
+    });
+  assert.match(detail(divided([reindex]), 0), /, re\\u\{202e\}index yields$/);
+  assert.match(detail(divided([jobs, reindex]), 0), /, 5\sservices yield$/);
+  assert.equal(
+    meaning(divided([jobs, reindex]), 0).split("overloaded. ")[1],
+    "Each busy replica of a, b, c and 1 more may run 1 call at a time, because these are background services. " +
+      "Each replica of re\\u{202e}index may begin 1.2 calls a second, because that service would crowd out the others. " +
+      "Each other replica may begin 5 calls a second.",
+  );
+  assert.doesNotMatch(meaning(divided([reindex], "down"), 0), /replica/);
+});
+
 test("a list of services is read as it is written", () => {
   const read = (/** @type {string} */ text) => {
     const form = new FormData();

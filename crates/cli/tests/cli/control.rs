@@ -1,6 +1,7 @@
 //! Modes, profiles and bulk commands: JSON, many circuits, and unknown outcomes. The text output is
 //! in `golden/control.trycmd` and `golden/profile.trycmd`.
 
+mod background_services;
 mod class_rules;
 mod generated_policies;
 mod policy_effects;

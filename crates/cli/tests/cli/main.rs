@@ -11,6 +11,7 @@ mod consistency;
 mod control;
 #[cfg(target_os = "linux")]
 mod descriptors;
+mod division;
 mod endpoints;
 #[cfg(target_os = "linux")]
 mod flood;

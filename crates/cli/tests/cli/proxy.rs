@@ -10,16 +10,16 @@ use brama_harness::TIMEOUT;
 use crate::support::{OneNode, brama, client, eventually, run_with_timeout, send_signal, wait_for_exit};
 
 /// Dropping it kills the process.
-struct Sidecar {
+pub(crate) struct Sidecar {
     process: Child,
-    address: String,
-    upstream: TcpListener,
+    pub(crate) address: String,
+    pub(crate) upstream: TcpListener,
 }
 
 type Peer = BufReader<TcpStream>;
 
 impl Sidecar {
-    fn start(mut command: Command) -> Self {
+    pub(crate) fn start(mut command: Command) -> Self {
         let upstream = TcpListener::bind("127.0.0.1:0").expect("a port");
         upstream.set_nonblocking(true).expect("a listener");
         let url = format!("http://{}", upstream.local_addr().expect("an address"));

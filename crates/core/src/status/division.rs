@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::limits::MAX_CALLER_BYTES;
 use crate::status::shedding::{ALL_CALLS, RunningLimit};
 use crate::types::ids::Name;
 use crate::types::named_enum::named_enum;
@@ -79,6 +80,7 @@ impl Division {
     pub(crate) fn is_valid(&self) -> bool {
         let is_valid = |(index, side): (usize, &Yielding)| {
             (1..=MAX_YIELDING_SERVICES).contains(&side.services.len())
+                && side.services.iter().all(|name| name.len() <= MAX_CALLER_BYTES)
                 && side.spared.len() <= MAX_SPARED_CLIENTS
                 && self.yielding[..index]
                     .iter()

@@ -261,6 +261,8 @@ fn the_operations_reach_every_rule_for_sheddings() {
     let rules = [
         "a decision ends a shedding",
         "a lease ends",
+        "a limit is divided",
+        "only a limit is divided",
         "a report ends a shedding without the option",
         "a stop ends suspensions",
         "a stop or another cause has an event",

@@ -38,6 +38,7 @@ pub(super) fn render(
             .filter_map(|name| machine.health(name))
             .collect();
         write_wrong_requests(encoder, &circuits, &machine)?;
+        write_divisions(encoder, &circuits)?;
         write(encoder, &circuits, |circuit| conditions.of(circuit, now), omitted)
     });
     format.encode(&registry)
@@ -106,6 +107,42 @@ fn write_wrong_requests(
                 circuit.wrong_requests(),
             )
         }),
+    )
+}
+
+/// A series for each service that yields, and one for all other clients.
+fn write_divisions(encoder: &mut Encoder<'_>, circuits: &[CircuitHealth<'_>]) -> fmt::Result {
+    const LABELS: [&str; 4] = ["scope", "circuit", "service", "cause"];
+    let mut limits = Vec::new();
+    for (name, division) in circuits
+        .iter()
+        .filter_map(|circuit| Some((circuit.name(), circuit.division()?)))
+    {
+        let (scope, name) = (
+            name.scope.as_deref().unwrap_or_default(),
+            name.identifier.as_str(),
+        );
+        limits.push(([scope, name, "", "none"], division.others.limit));
+        for side in &division.yielding {
+            let labels = side
+                .services
+                .iter()
+                .map(|service| [scope, name, service.as_str(), side.cause.name()]);
+            limits.extend(labels.map(|labels| (labels, side.portion.limit)));
+        }
+    }
+    encoder.gauges(
+        "brama_circuit_divided_running_limit",
+        "Calls that one client of a service that yields, or any other client, may run at a time; only while a \
+         limit is divided",
+        LABELS,
+        limits.iter().map(|(labels, limit)| (*labels, limit.running)),
+    )?;
+    encoder.gauges(
+        "brama_circuit_divided_rate_limit",
+        "Calls that one such client may begin in a second; only while its limit has a rate",
+        LABELS,
+        (limits.iter().filter(|(_, limit)| limit.rate > 0.0)).map(|(labels, limit)| (*labels, limit.rate)),
     )
 }
 

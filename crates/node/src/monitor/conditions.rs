@@ -142,6 +142,8 @@ impl Conditions {
                 && !self.starts.contains_key(&status.name)
                 && circuit.condition(now, false) == Condition::Healthy;
             message.admitted_share = self.admitted_share(circuit, now);
+            message.division =
+                (status.limit.and(circuit.division())).map(|division| division.as_ref().into());
         }
         message
     }

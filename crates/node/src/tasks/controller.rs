@@ -18,6 +18,7 @@ use brama_core::command::{CircuitId, Due, ReportBatch};
 use brama_core::controller::decision::Action;
 use brama_core::controller::memory::ClientId;
 use brama_core::{CircuitName, ClusterTime, Machine};
+use brama_proto::convert::division_text;
 use brama_raft::{ProposeError, Replica};
 
 use self::reasons::Reasons;
@@ -127,7 +128,13 @@ impl Control {
             _ => None,
         };
         let skipped = (skipped > 0).then_some(skipped);
-        let text = format!("the controller decides by {reason}");
+        let mut text = format!("the controller decides by {reason}");
+        if let Action::Shed { shed, .. } = &decision.action
+            && let Some(division) = shed.division.as_deref()
+        {
+            text += "; ";
+            text += &division_text(&division.into(), |name| name.escape_debug().to_string());
+        }
         match reason.rule.is_adjustment() {
             true => tracing::debug!(circuit = name, session = client, skipped, "{text}"),
             false => tracing::info!(circuit = name, session = client, skipped, "{text}"),
@@ -217,6 +224,12 @@ impl Control {
                 let decision = explained.decision;
                 named += match &decision.action {
                     Action::OrderProbes(order) => 1 + order.delays_ms.len(),
+                    Action::Shed { shed, .. } => {
+                        let sides = shed.division.iter().flat_map(|division| &division.yielding);
+                        1 + sides
+                            .map(|side| side.services.len() + side.spared.len())
+                            .sum::<usize>()
+                    }
                     _ => 1,
                 };
                 decisions.push(decision);

@@ -127,6 +127,7 @@ impl From<&CircuitStatus> for v1::Circuit {
                 .as_deref()
                 .map(|incident| Box::new(incident.into())),
             limit: status.limit.map(Into::into),
+            division: None,
             shedding: status.shedding.map(|shedding| Box::new((&shedding).into())),
             mode: status.mode.as_deref().map(Into::into),
             condition: v1::Condition::Unspecified.into(),

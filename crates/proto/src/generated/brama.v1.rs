@@ -660,6 +660,37 @@ pub struct Circuit {
         ::prost::alloc::string::String,
         u64,
     >,
+    /// The limits that replace `limit` for the clients whose service is known. The status in a view
+    /// never has it. From feature level 14 on.
+    #[prost(message, optional, tag = "39")]
+    pub division: ::core::option::Option<Division>,
+}
+/// Under a limit, some services get less than the others.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Division {
+    /// Who yields: at least one entry, and at most one for each cause.
+    #[prost(message, repeated, tag = "1")]
+    pub yielding: ::prost::alloc::vec::Vec<Yielding>,
+    /// What each other client admits.
+    #[prost(message, optional, tag = "2")]
+    pub others: ::core::option::Option<RunningLimit>,
+}
+/// The services that yield for one cause.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Yielding {
+    /// Their names, as their clients state them.
+    #[prost(string, repeated, tag = "1")]
+    pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// "background": the option background_services names them. "crowding": they ask for so much that
+    /// they would crowd out the others.
+    #[prost(string, tag = "2")]
+    pub cause: ::prost::alloc::string::String,
+    /// What each of their clients admits.
+    #[prost(message, optional, tag = "3")]
+    pub limit: ::core::option::Option<RunningLimit>,
+    /// The number of their clients that call little, and so get the limit of the others.
+    #[prost(uint32, tag = "4")]
+    pub spared_clients: u32,
 }
 /// What each client of a shedding circuit admits. See docs/internals/protocol.md.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]

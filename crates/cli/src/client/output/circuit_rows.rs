@@ -300,6 +300,35 @@ mod tests {
     }
 
     #[test]
+    fn a_division_replaces_the_common_limit() {
+        let limit = |rate| {
+            Some(v1::RunningLimit {
+                rate,
+                ..Default::default()
+            })
+        };
+        let yielding = v1::Yielding {
+            services: vec!["re\u{1b}index".to_owned()],
+            cause: "crowding".to_owned(),
+            limit: limit(1.2),
+            spared_clients: 0,
+        };
+        let circuit = v1::Circuit {
+            limit: limit(2.0),
+            division: Some(v1::Division {
+                yielding: vec![yielding],
+                others: limit(5.0),
+            }),
+            ..overloaded()
+        };
+        assert_eq!(
+            Row::new(&circuit).details(UNIX_EPOCH),
+            "admits 45% of the calls (overload), limited to 5.0 calls/s per client, and 1.2 for re\\u{1b}index, \
+             which would crowd out the others"
+        );
+    }
+
+    #[test]
     fn eighty_columns_show_the_whole_name_and_the_reason() {
         let circuit = |identifier: &str, condition: v1::Condition, reason: &str| v1::Circuit {
             name: Some(v1::CircuitName {

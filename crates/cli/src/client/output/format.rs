@@ -213,11 +213,11 @@ pub(crate) fn admitted(circuit: &v1::Circuit) -> Option<String> {
     let Some(limit) = circuit.limit.filter(|_| !is_stopped(circuit)) else {
         return Some(share);
     };
-    let rate = match limit.rate {
-        10.0.. => Some(format!("{:.0}", limit.rate)),
-        0.1.. => Some(format!("{:.1}", limit.rate)),
-        rate => (rate > 0.0).then(|| "under 0.1".to_owned()),
-    };
+    if let Some(division) = &circuit.division {
+        let limits = convert::division_text(division, |name| unicode::escape_name(name).into_owned());
+        return Some(format!("{share}, {limits}"));
+    }
+    let rate = (limit.rate > 0.0).then(|| convert::calls_text(limit.rate));
     let running = count((limit.total.round() as u64).max(1), "running call");
     Some(match rate {
         None => format!("{share}, limited to about {running}"),

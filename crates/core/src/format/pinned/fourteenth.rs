@@ -5,11 +5,13 @@ use crate::command::offer::Offer;
 use crate::command::{
     Batch, Bootstrap, Caller, Command, Configure, Declare, Register, ReportBatch, ReportItem,
 };
-use crate::controller::decision::{Action, Decision};
+use crate::controller::decision::{Action, Decision, Shed};
 use crate::event::incident::Trigger;
 use crate::policy::deployment::{Claim, Process};
 use crate::policy::{ClassRule, ClassRules, Policy};
 use crate::report::{Outcome, ReportDetails, Summary};
+use crate::status::division::{Division, Portion, YieldCause, Yielding};
+use crate::status::shedding::{RunningLimit, Shedding, SheddingCause};
 use crate::types::ids::{CircuitId, ClusterId};
 use crate::{FeatureLevel, Machine};
 
@@ -17,6 +19,55 @@ fn policy(classes: ClassRules) -> Policy {
     Policy {
         classes: Some(classes),
         ..Policy::new()
+    }
+}
+
+/// A limit under which services yield for each cause.
+fn divided_limit() -> Decision {
+    let portion = |running: f64| Portion {
+        limit: RunningLimit {
+            running,
+            rate: 2.5,
+            share: 0.5,
+            max_call_ms: 300,
+            total: 12.0,
+        },
+        share_ppm: 300,
+        client_rate: 1.5,
+    };
+    let side = |cause, service: &str, spared| Yielding {
+        cause,
+        services: vec![service.into()],
+        spared,
+        portion: portion(0.25),
+    };
+    let division = Division {
+        yielding: vec![
+            side(YieldCause::Background, "reindex", vec![]),
+            side(YieldCause::Crowding, "shop", vec![300]),
+        ],
+        others: portion(3.0),
+    };
+    let shed = Shed {
+        shedding: Shedding {
+            share_ppm: 300,
+            cause: SheddingCause::Overload,
+            since: TIME,
+            capacity: Some(80),
+        },
+        limit: Some(portion(1.0).limit),
+        rate: 80.0,
+        is_stopped: false,
+        client_rate: 1.5,
+        wait: None,
+        retry_at: None,
+        needs_success: false,
+        division: Some(division.into()),
+    };
+    Decision {
+        circuit: CircuitId(2),
+        generation: 1,
+        action: Action::Shed { shed, lease_ms: 3000 },
     }
 }
 
@@ -81,9 +132,13 @@ pub(super) fn batch() -> Batch {
             declare(Claim::ByDefault),
             declare(Claim::Alone),
             Command::Report(report),
+            Command::Register(Box::new(Register {
+                policy: Policy::new().adaptive(true),
+                ..Register::new(name(None, "search"))
+            })),
             Command::Decide {
                 term: 7,
-                decisions: vec![incident],
+                decisions: vec![incident, divided_limit()],
             },
             Command::Offer(Box::new(Offer {
                 chosen_at: TIME,
@@ -96,7 +151,7 @@ pub(super) fn batch() -> Batch {
 }
 
 /// A state with a lineage and an offer, and with a circuit that has a service, rules of classes
-/// from two layers, and has got a 4xx.
+/// from two layers, and has got a 4xx. Another circuit has a divided limit.
 pub(super) fn snapshot() -> Vec<u8> {
     let mut machine = Machine::new();
     assert!(machine.apply(7, &batch()).iter().all(Result::is_ok));
@@ -108,6 +163,13 @@ pub(super) fn snapshot() -> Vec<u8> {
     assert_eq!(
         machine.status(&name(None, "pay")).unwrap().client_errors.total(),
         1
+    );
+    assert!(
+        machine
+            .health(&name(None, "search"))
+            .unwrap()
+            .division()
+            .is_some()
     );
     let mut bytes = Vec::new();
     machine.freeze().write_to(&mut bytes).unwrap();

@@ -64,6 +64,7 @@ pub(crate) fn run(script: &mut Script, command: &str, arguments: &mut Arguments<
         }
         "declare" | "entry" | "apply" | "layers" => layers::run(script, command, arguments),
         "decide" => decisions::run(script, arguments),
+        "division" => decisions::divided(script, arguments),
         "admits" => decisions::admits(script, arguments),
         "incident" => decisions::incident(script, arguments),
         "offer" => offer(script, arguments),

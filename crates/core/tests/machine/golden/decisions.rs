@@ -3,6 +3,7 @@
 use brama_core::controller::decision::{Action, Decision, ProbeOrder, Shed};
 use brama_core::event::RuleKind;
 use brama_core::event::incident::{Ending, SuspendedFleet, Trigger};
+use brama_core::status::division::{Division, Portion, YieldCause, Yielding};
 use brama_core::status::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
 use brama_core::{ClusterTime, Command};
 
@@ -90,7 +91,7 @@ fn shed(arguments: &mut Arguments<'_>, now: ClusterTime) -> Result<Shed> {
         client_rate: arguments.number("client_rate")?.unwrap_or(0.0),
         wait: None,
         needs_success: arguments.number("needs_success")?.unwrap_or(false),
-        division: None,
+        division: division(arguments, limit)?.map(Into::into),
         retry_at: arguments.duration("retry_in")?.map(|ms| now.plus_ms(ms)),
         shedding: Shedding {
             share_ppm: (share * f64::from(ALL_CALLS)) as u32,
@@ -105,6 +106,65 @@ fn shed(arguments: &mut Arguments<'_>, now: ClusterTime) -> Result<Shed> {
         rate: 30.0,
         is_stopped: arguments.number("stop")?.unwrap_or(false),
     })
+}
+
+/// `background="a, b"` and `crowding=c` name the services that yield. `spared=2` is a client of the
+/// latter. They may run `yielding=0.25` calls, and a hundredth of their calls passes.
+fn division(arguments: &mut Arguments<'_>, limit: RunningLimit) -> Result<Option<Division>> {
+    let (running, spared) = (
+        arguments.number("yielding")?.unwrap_or(0.25),
+        arguments.number("spared")?,
+    );
+    let portion = |running, share_ppm, client_rate| Portion {
+        limit: RunningLimit { running, ..limit },
+        share_ppm,
+        client_rate,
+    };
+    let sides = YieldCause::ALL.into_iter().filter_map(|cause| {
+        Some(Yielding {
+            cause,
+            services: arguments
+                .text(cause.name())?
+                .split_terminator(", ")
+                .map(Into::into)
+                .collect(),
+            spared: Vec::from_iter(spared.filter(|_| cause == YieldCause::Crowding)),
+            portion: portion(running, ALL_CALLS / 100, 0.5),
+        })
+    });
+    let division = Division {
+        yielding: sides.collect(),
+        others: portion(4.0, ALL_CALLS / 10 * 9, 5.0),
+    };
+    Ok((!division.yielding.is_empty()).then_some(division))
+}
+
+/// `division a`: the limit and the time to retry of each side.
+pub(crate) fn divided(script: &Script, arguments: &mut Arguments<'_>) -> Result<String> {
+    let circuit = script
+        .machine
+        .health(&name(arguments.required("the circuit")?))
+        .ok_or("not found")?;
+    let Some(division) = circuit.division() else {
+        return Ok("no division".to_owned());
+    };
+    let sides = (division.yielding.iter()).map(|side| {
+        format!(
+            "{} {:?} spared={:?}",
+            side.cause.name(),
+            side.services,
+            side.spared
+        )
+    });
+    let lines = sides
+        .chain(["others".to_owned()])
+        .zip(division.portions())
+        .map(|(side, portion)| {
+            let rejection = circuit.rejection_under(Some(portion), script.machine.time());
+            let advice = rejection.map(|rejection| (rejection.retry_after_ms, rejection.backlog));
+            format!("{side}: running={} advice={advice:?}", portion.limit.running)
+        });
+    Ok(Vec::from_iter(lines).join("\n"))
 }
 
 /// `admits a`: what the circuit admits, and its incident.

@@ -11,6 +11,7 @@ use brama_core::circuit::StateName;
 use brama_core::command::query::CircuitStatus;
 use brama_core::command::reply::{Answer, Refusal, Reply};
 use brama_core::command::{Bootstrap, ClusterId, Command, Due, ReportBatch, ReportItem, SessionStamp};
+use brama_core::controller::decision::Action;
 use brama_core::event::incident::Trigger;
 use brama_core::event::{Event, EventDetails, EventKind, EventSubkind};
 use brama_core::format::snapshot::Frozen;
@@ -127,7 +128,14 @@ impl Pair {
                 action,
                 this_term,
                 this_generation,
-            } => self.decide(action, *this_term, *this_generation),
+            } => {
+                let mut action = action.clone();
+                // A lower level refuses the whole command, as a golden script shows.
+                if let Action::Shed { shed, .. } = &mut action {
+                    shed.division.take_if(|_| !self.model.has_level_14);
+                }
+                self.decide(&action, *this_term, *this_generation);
+            }
             Operation::Report {
                 session,
                 is_deciding,
@@ -303,6 +311,15 @@ impl Pair {
                 self.check_incident(status)?;
             }
             prop_assert_eq!(&status, &self.model.status(&circuit));
+            let modelled = self
+                .model
+                .circuits
+                .iter()
+                .find(|each| each.status.name == circuit);
+            prop_assert_eq!(
+                machine.health(&circuit).and_then(|health| health.division()),
+                modelled.and_then(|each| each.fleet.shed.as_ref()?.0.division.as_ref())
+            );
             let (Some(status), Some(available)) = (status, machine.available(&circuit, self.machine.now()))
             else {
                 continue;

@@ -406,6 +406,7 @@ fn circuits_are_converted_with_all_fields() {
         condition_incomplete: false,
         admitted_share: None,
         name: named(None, "i"),
+        division: None,
         state: v1::State::Open.into(),
         generation: 2,
         failure_count: 3,

@@ -9,6 +9,7 @@ use brama_core::controller::decision::{Action, ProbeOrder, Shed};
 use brama_core::event::RuleKind;
 use brama_core::policy::{ClassRule, Expiry, GlobalOptions, Policy, Window};
 use brama_core::report::Outcome::{self, Failure, Success};
+use brama_core::status::division::{Division, Portion, YieldCause, Yielding};
 use brama_core::status::mode::Mode;
 use brama_core::status::shedding::{RunningLimit, Shedding, SheddingCause};
 use proptest::collection::{btree_map, vec};
@@ -109,6 +110,31 @@ pub(crate) fn adaptive_fleet(max_len: usize) -> impl Strategy<Value = Vec<Operat
     })
 }
 
+/// A division for every other share. It is valid, also where the decision has no limit to divide.
+fn division(share_ppm: u32) -> Option<Division> {
+    let portion = |running| Portion {
+        limit: RunningLimit {
+            running,
+            rate: 0.0,
+            share: 1.0,
+            max_call_ms: 2000,
+            total: 20.0,
+        },
+        share_ppm,
+        client_rate: 0.0,
+    };
+    let yielding = Yielding {
+        cause: YieldCause::Crowding,
+        services: vec!["reindex".into()],
+        spared: Vec::new(),
+        portion: portion(0.5),
+    };
+    share_ppm.is_multiple_of(2).then(|| Division {
+        yielding: vec![yielding],
+        others: portion(4.0),
+    })
+}
+
 fn shed() -> impl Strategy<Value = Action> {
     let limit = (1.0..9.0).prop_map(|running| RunningLimit {
         running,
@@ -136,7 +162,7 @@ fn shed() -> impl Strategy<Value = Action> {
                 retry_at: None,
                 wait: None,
                 needs_success: false,
-                division: None,
+                division: division(share_ppm).map(Into::into),
             };
             Action::Shed { shed, lease_ms }
         },

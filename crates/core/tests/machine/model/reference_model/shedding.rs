@@ -105,6 +105,14 @@ impl ReferenceModel {
     }
 
     pub(super) fn shed(&mut self, at: usize, mut shed: Shed, lease_ms: u64) {
+        match (&shed.division, shed.limit.is_some() && !shed.is_stopped) {
+            (None, _) => {}
+            (Some(_), true) => self.reached.push("a limit is divided"),
+            (Some(_), false) => {
+                self.reached.push("only a limit is divided");
+                shed.division = None;
+            }
+        }
         let circuit = &mut self.circuits[at];
         let before = circuit.fleet.shedding();
         let stops = shed.is_stopped
