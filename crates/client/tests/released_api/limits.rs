@@ -51,3 +51,14 @@ fn details_of_events() {
     let _: (bool, Vec<(u128, Arc<ClientName>)>) = (details.audited, details.suspect_clients);
     let _: fn(ClientName) -> [Box<str>; 2] = |name| [name.service, name.host];
 }
+
+#[test]
+fn background_services() {
+    let policy = Policy {
+        background_services: Some(["reindex".into()].into()),
+        ..Policy::default()
+    };
+    assert_eq!(Policy::new().background_services(["reindex"]), policy);
+    assert_eq!(AddedOption::BackgroundServices.field(), "background_services");
+    assert!(EffectivePolicy::default().background_services.is_empty());
+}
