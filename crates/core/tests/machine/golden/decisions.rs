@@ -187,7 +187,7 @@ pub(crate) fn admits(script: &Script, arguments: &mut Arguments<'_>) -> Result<S
     }
     let id = script.machine.circuit_id(&circuit).ok_or("not found")?;
     if let Some((shed, ends_at)) = script.machine.controlled(id).and_then(|circuit| circuit.shed) {
-        text += &format!(" stop={} lease_until={}", shed.is_stopped, show::time(ends_at));
+        text += &format!(" stop={} lease_until={}", shed.is_stopped, show::time(*ends_at));
     }
     Ok(match status.incident {
         Some(incident) => format!(

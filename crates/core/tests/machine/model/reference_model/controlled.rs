@@ -191,7 +191,8 @@ impl ReferenceModel {
             Action::Shed { shed, lease_ms } if policy.adaptive => self.shed(at, shed, lease_ms),
             Action::Shed { .. } | Action::EndShedding => {
                 let ended = self.end_shed(at);
-                self.reached.extend(ended.map(|_| "a decision ends a shedding"));
+                self.reached
+                    .extend(ended.as_ref().map(|_| "a decision ends a shedding"));
                 self.record_end_of_shedding(at, ended);
             }
             Action::Open { rule: None, .. } => {
