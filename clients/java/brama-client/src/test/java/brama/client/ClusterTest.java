@@ -53,6 +53,7 @@ import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
+import java.util.function.Function;
 import java.util.logging.Logger;
 import java.util.regex.Pattern;
 import java.util.stream.IntStream;
@@ -378,6 +379,32 @@ final class ClusterTest {
       reads.forEach(status -> assertEquals(1, status.join().successes()));
     } finally {
       release.release(1000);
+    }
+  }
+
+  @Test
+  void eachClientWarnsOnceOfAModeHoweverManyViewsHaveIt() throws Exception {
+    var lines = new CopyOnWriteArrayList<String>();
+    Logger logger = Logger.getLogger("brama");
+    logger.setFilter(
+        line -> !(line.getMessage().contains("warned is in") && lines.add(line.getMessage())));
+    Function<Mode, Long> warnings =
+        mode -> lines.stream().filter(line -> line.contains(mode.name())).count();
+    try (BramaClient operator = patient().build();
+        BramaClient service = patient().build()) {
+      Circuit commanded = operator.circuit("warned");
+      commanded.setMode(Mode.FORCED_OPEN, null, null).join();
+      Circuit circuit = service.circuit("warned");
+      for (int view = 0; view < 3; view++) {
+        commanded.setMode(Mode.FORCED_OPEN, "reason " + view, null).join();
+        assertEquals(Mode.FORCED_OPEN, circuit.register().join().mode());
+      }
+      // A client logs in order, so no warning of the first mode follows those of the second.
+      commanded.setMode(Mode.METRICS_ONLY, null, null).join();
+      Waiting.until(() -> warnings.apply(Mode.METRICS_ONLY) >= 2);
+      assertEquals(2, warnings.apply(Mode.FORCED_OPEN));
+    } finally {
+      logger.setFilter(null);
     }
   }
 

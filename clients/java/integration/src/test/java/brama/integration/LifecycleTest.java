@@ -175,7 +175,12 @@ class LifecycleTest {
 
   @Test
   void theStartOfAProcessDoesNotCommandTheFleet() throws Exception {
-    Cluster.circuit("start", "forced").setMode(Mode.FORCED_OPEN, null, null).get();
+    // Not through a client, which would log the same warning in this JVM, at a time of its own.
+    String circuit = "{\"name\": {\"scope\": \"start\", \"identifier\": \"forced\"}}";
+    Http.post(Cluster.PORT, "/v1/circuits", circuit);
+    Http.post(Cluster.PORT, "/v1/circuits/forced/mode?scope=start", "{\"mode\": \"forced_open\"}");
+    String status = Http.get(Cluster.PORT, "/v1/circuits/forced?scope=start");
+    assertTrue(status.contains("forced_open"), status);
     try (var logs = new Logs();
         var shop = Instance.withoutWeb(Commanding.class, ENDPOINTS, "brama.scope=start", LAZY)) {
       shop.context().getBean("late");
@@ -224,7 +229,7 @@ class LifecycleTest {
       assertEquals(CircuitBreakerStateMachine.class, shop.breaker("bank").getClass());
       assertEquals(Map.of(), shop.context().getBeansOfType(BramaClient.class));
       assertEquals(1, logs.count("Brama is off"));
-      assertEquals(1, logs.count(""));
+      assertEquals(1, logs.countOfThisThread());
     }
   }
 

@@ -70,7 +70,7 @@ class SdksTest {
   }
 
   @Test
-  void aPropertyTurnsTheWarningOff() {
+  void aPropertyTurnsTheWarningOff() throws Exception {
     try (var logs = new Logs();
         var shop =
             Instance.withoutWeb(
@@ -82,8 +82,8 @@ class SdksTest {
       shop.breaker("quiet").executeSupplier(Mono::never);
       breaker("loud", Sharing.SHARED).executeSupplier(Mono::never);
       assertTrue(shop.client().flush() && client.flush());
+      await(1L, () -> logs.count("loud returns"));
       assertEquals(0, logs.count("quiet returns"));
-      assertEquals(1, logs.count("loud returns"));
     }
   }
 

@@ -11,6 +11,7 @@ import java.util.concurrent.RejectedExecutionException;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 
 /**
@@ -33,6 +34,9 @@ public final class Threads {
       new ScheduledThreadPoolExecutor(1, task -> create("timer", task));
   private final Set<Thread> running = ConcurrentHashMap.newKeySet();
   private final AtomicLong missed = new AtomicLong();
+
+  /** The unfinished tasks of {@link #tell}. The pool's own counts miss one that is starting. */
+  private final AtomicInteger untold = new AtomicInteger();
 
   public Threads() {
     timer.setRemoveOnCancelPolicy(true);
@@ -73,9 +77,18 @@ public final class Threads {
 
   /** Runs listeners and loggers in order. */
   public void tell(Runnable task) {
+    untold.incrementAndGet();
     try {
-      listeners.execute(task);
+      listeners.execute(
+          () -> {
+            try {
+              task.run();
+            } finally {
+              untold.decrementAndGet();
+            }
+          });
     } catch (RejectedExecutionException full) {
+      untold.decrementAndGet();
       missed.incrementAndGet();
     }
   }
@@ -86,8 +99,7 @@ public final class Threads {
   }
 
   public void awaitListeners(long deadline) {
-    if (listeners.getCompletedTaskCount() < listeners.getTaskCount()
-        && !Thread.currentThread().getName().equals("brama-listeners")) {
+    if (untold.get() > 0 && !Thread.currentThread().getName().equals("brama-listeners")) {
       var done = new Signal();
       tell(done::raise);
       done.await(Math.min(deadline, Clock.read() + LISTENER_WAIT_LIMIT));
