@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -19,7 +18,10 @@ const (
 	trialTakes, trialTimeout = 0.001, 10 * time.Second
 )
 
-var errRejected = errors.New("the sidecar has not made the call")
+// A sidecarRejection has the time of its Retry-After, or 0.
+type sidecarRejection struct{ retryAfter time.Duration }
+
+func (sidecarRejection) Error() string { return "the sidecar has not made the call" }
 
 // A dependency makes calls to one server.
 type dependency interface {
@@ -60,11 +62,11 @@ func (w *webServer) call(ctx context.Context, takes float64) error {
 	if _, err = io.Copy(io.Discard, response.Body); response.StatusCode == http.StatusOK {
 		return err
 	}
-	if w.rejects != nil && w.rejects(response) {
-		return errRejected
-	}
 	// Without the header, this is 0.
 	wait, _ := time.ParseDuration(response.Header.Get("Retry-After") + "s")
+	if w.rejects != nil && w.rejects(response) {
+		return sidecarRejection{wait}
+	}
 	return &brama.Failure{Err: &brama.StatusError{Code: response.StatusCode}, RetryAfter: wait}
 }
 

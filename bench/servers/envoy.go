@@ -47,7 +47,7 @@ func limitRequests(l *lane, cluster object) []object {
 
 // limitRate knows the quota of the server, and gives each replica its share, with a second's burst.
 func limitRate(l *lane, _ object) []object {
-	share := l.options.headroom * l.rate / float64(l.replicas)
+	share := l.headroom * l.rate / float64(l.replicas)
 	always := object{"default_value": object{"numerator": 100}}
 	return []object{httpFilter("local_ratelimit.v3.LocalRateLimit", object{
 		"stat_prefix": "rate", "filter_enabled": always, "filter_enforced": always,

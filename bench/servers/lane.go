@@ -98,7 +98,7 @@ func (l *lane) startDependency() (err error) {
 
 // serve starts a server that ends with the lane.
 func (l *lane) serve(kind serverKind, port int) (*process, error) {
-	server, err := l.startServer(kind, port, l.capacity(l.options.headroom))
+	server, err := l.startServer(kind, port, l.capacity())
 	if err == nil {
 		l.cleanups = append(l.cleanups, server.stop)
 	}

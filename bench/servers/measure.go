@@ -158,7 +158,7 @@ func (l *lane) progress() string {
 	r := l.result()
 	fmt.Fprintf(&line, "%-13s %-14s seed %d  good %5.1f  wasted %5d  p99 %5.2f  late %4.2f",
 		r.scenario, r.guard, r.seed, r.good, r.wasted, r.p99, r.late)
-	if l.workers > 0 {
+	if l.job.threads > 0 {
 		fmt.Fprintf(&line, "  and %d good calls of the job", l.score.jobGood)
 	}
 	if l.options.series {

@@ -34,7 +34,7 @@ func parseOptions() (*options, error) {
 	flag.Uint64Var(&o.seed, "seed", 1, "the first seed of the load")
 	flag.IntVar(&o.seeds, "seeds", 3, "run so many seeds, one after the other, and print their mean")
 	flag.IntVar(&o.parallel, "parallel", 1, "scenarios side by side, besides the light ones")
-	flag.IntVar(&o.port, "port", 22500, "the first of up to 440 ports on 127.0.0.1")
+	flag.IntVar(&o.port, "port", 22500, "the first of up to 540 ports on 127.0.0.1")
 	flag.BoolVar(&o.series, "series", false, "also print good/wasted for each second")
 	flag.StringVar(&o.save, "save", "", "write the figures of each run to this `file`")
 	flag.StringVar(&o.chart, "chart", "", "draw the good requests into this SVG `file`")
@@ -106,7 +106,7 @@ func declareChoice(chosen *[]string, flagName string, known []string) {
 
 func (p *parameters) declare(flags *flag.FlagSet) {
 	flags.IntVar(&p.replicas, "replicas", 10, "size of the fleet")
-	flags.IntVar(&p.workers, "workers", 80, "workers of the batch job, in two more replicas")
+	flags.IntVar(&p.workers, "workers", 80, "threads of a job: in two processes in batch, and else two in each")
 	flags.Float64Var(&p.rate, "rate", 40, "requests a second of the whole fleet")
 	flags.Float64Var(&p.latency, "latency", 0.1, "mean seconds of a healthy call")
 	flags.Float64Var(&p.timeout, "timeout", 1, "timeout of a call, in seconds")

@@ -25,7 +25,7 @@ func TestOnlyARejectionOfASidecarWastesNoCall(t *testing.T) {
 		route.rejects = guardNamed(c.guard).sidecars.rejects
 		l := &lane{stage: &stage{options: &options{}}, scenario: scenario{replicas: 1, retries: 1, timeout: 60, stretch: 1}}
 		l.fleet = []member{{noGuard(l), route}}
-		l.request(0, 0)
+		_ = l.request(0, 0)
 		sidecar.Close()
 		var sum tally
 		for _, calls := range l.score.seconds {
