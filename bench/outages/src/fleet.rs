@@ -63,6 +63,8 @@ pub struct Setup {
     pub nonsense: Option<Nonsense>,
     /// Whether the run keeps its log, to restart all nodes from it during its incidents.
     pub restarts_in_incidents: bool,
+    /// The service of each process. Further processes state none.
+    pub services: Vec<String>,
 }
 
 /// A time in which no node answers.
@@ -87,6 +89,7 @@ impl Setup {
             stall: None,
             nonsense: None,
             restarts_in_incidents: false,
+            services: Vec::new(),
         }
     }
 }
@@ -181,6 +184,7 @@ impl Fleet {
             let mut process = Process::new(index, life.end, clock);
             process.is_share_only = setup.is_share_only;
             process.nonsense = setup.nonsense.filter(|_| index == 0);
+            process.service = setup.services.get(index).cloned();
             fleet.log.journal.add_session(process.session(), index);
             fleet.processes.push(process);
             clock.after(life.start, Event::Start(index));

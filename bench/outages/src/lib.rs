@@ -14,5 +14,6 @@ pub mod ordinary;
 pub mod scenario;
 pub mod score;
 pub mod servers;
+pub mod services;
 pub mod simulation;
 pub mod world;

@@ -1,9 +1,10 @@
-//! The program of `scripts/bench outages`, `cases` and `ordinary`.
+//! The program of `scripts/bench outages`, `cases`, `ordinary` and `services`.
 
 mod judge;
 mod ordinary_table;
 mod output;
 mod real;
+mod services_table;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -64,6 +65,7 @@ struct Arguments {
 enum Command {
     Cases(judge::Arguments),
     Ordinary(ordinary_table::Arguments),
+    Services(services_table::Arguments),
 }
 
 /// A policy of Brama.
@@ -103,6 +105,7 @@ fn run() -> anyhow::Result<()> {
     match &arguments.command {
         Some(Command::Cases(arguments)) => judge::run(arguments)?,
         Some(Command::Ordinary(arguments)) => ordinary_table::run(arguments),
+        Some(Command::Services(arguments)) => services_table::run(arguments)?,
         None => compare(arguments)?,
     }
     Ok(())

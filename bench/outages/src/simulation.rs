@@ -134,6 +134,8 @@ pub trait Load {
     fn call(&mut self, request: &Request, now: f64) -> Answer;
     /// Ends a call. Returns the next attempt, which follows after [`RETRY_PAUSE`].
     fn end(&mut self, request: Request, ending: Ending, now: f64) -> Option<Request>;
+    /// Gets the time to retry of the rejection that follows.
+    fn advise(&mut self, _seconds: f64) {}
     /// A guard has rejected a call. Returns the pause after which its caller asks again.
     fn reject(&mut self, request: &Request, now: f64) -> Option<f64>;
     /// The time limit of a call, if its client knows it.

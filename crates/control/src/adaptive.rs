@@ -24,14 +24,17 @@
 //! | slow calls, and no latency is known | cut below the answers, then rise slowly (`ramp.rs`) |
 //!
 //! The rate is divided so that no client gets more than another that wants more. Each gets its part
-//! as a concurrency limit, which slows it as soon as the answers slow down (`demand.rs`).
+//! as a concurrency limit, which slows it as soon as the answers slow down (`demand.rs`). Services
+//! that must yield get a lower one (`division.rs`).
 //! `proposal.rs` turns the phase into a decision, and follows the decisions of other nodes.
 //!
 //! Times are seconds, and rates are calls a second without the ignored ones.
 
 mod answers;
 mod check;
+mod crowd;
 mod demand;
+mod division;
 mod limit;
 mod numbers;
 mod outage;
@@ -43,6 +46,7 @@ mod ramp;
 mod rate_limit;
 mod refusals;
 mod refused_run;
+mod services;
 mod stop;
 mod streak;
 mod tally;
@@ -51,10 +55,10 @@ mod tests;
 mod traffic;
 mod waits;
 
-use brama_core::ClusterTime;
 use brama_core::controller::decision::Shed;
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 use brama_core::status::shedding::{MAX_PAUSE_MS, RunningLimit};
+use brama_core::{ClusterTime, Machine};
 
 use self::check::Trial;
 use self::demand::Demand;
@@ -64,6 +68,7 @@ use self::proposal::Pending;
 use self::rate_limit::RateLimit;
 use self::refusals::Refusal;
 use self::refused_run::RefusedRun;
+use self::services::UsualCalls;
 use self::streak::Streaks;
 use self::tally::Tally;
 use self::traffic::Traffic;
@@ -82,6 +87,7 @@ pub(crate) const LARGE_WORKING_FLEET: usize = 3;
 #[derive(Debug, Default)]
 pub(crate) struct Adaptive {
     traffic: Traffic,
+    usual_calls: UsualCalls,
     streaks: Streaks,
     refused: RefusedRun,
     rate_limit: RateLimit,
@@ -182,9 +188,17 @@ impl Adaptive {
         }
     }
 
+    /// Counts the calls of a report for the service of its client.
+    pub(crate) fn count_service(&mut self, service: &str, calls: &ReportedCalls, at: ClusterTime) {
+        let is_usual = self.is_free() && self.traffic.rise.is_none() && self.streaks.are_none();
+        (self.usual_calls).count(service, calls.summary.successes as f64, is_usual, at);
+    }
+
     /// An estimate of the memory of all this, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        let boxes = self.streaks.heap_bytes() + self.pending.as_deref().map_or(0, size_of_val);
+        let boxes = self.streaks.heap_bytes()
+            + self.usual_calls.heap_bytes()
+            + self.pending.as_deref().map_or(0, size_of_val);
         let trial = size_of::<Trial>() * usize::from(!self.is_free());
         size_of::<Self>() + self.traffic.heap_bytes() + self.waits.heap_bytes() + boxes + trial
     }
@@ -236,7 +250,7 @@ impl Adaptive {
     }
 
     /// Adds the actions of an adaptive circuit that is closed.
-    pub(crate) fn evaluate(&mut self, evaluation: &mut Evaluation) {
+    pub(crate) fn evaluate(&mut self, evaluation: &mut Evaluation, machine: &Machine) {
         self.follow_applied(evaluation);
         if self.pending.is_none() {
             if let Some(opening) = evaluation.single_client_opening() {
@@ -244,7 +258,7 @@ impl Adaptive {
             } else {
                 let demand = Demand::of(evaluation, &self.traffic);
                 let reason = self.advance_phase(evaluation, &demand);
-                self.prepare_proposal(reason, evaluation, &demand);
+                self.prepare_proposal(reason, evaluation, &demand, machine);
             }
         }
         self.propose(evaluation);

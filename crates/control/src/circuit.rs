@@ -63,6 +63,11 @@ impl Circuit {
             let meter = self.meter.get_or_insert_with(|| Box::new(Meter::new(at)));
             meter.count(calls, at);
             let has_sign = self.count_load(calls, details, previous_report_at, at);
+            if let Some(adaptive) = &mut self.adaptive
+                && let Some(service) = calls.client.and_then(|session| machine.service_of(session))
+            {
+                adaptive.count_service(service, calls, at);
+            }
             let has_run =
                 calls.summary.trailing_failures > 0 && self.table.run.length() >= tuning.witnesses as u64;
             is_due |= (has_sign || has_run) && state == StateName::Closed;
@@ -125,10 +130,10 @@ impl Circuit {
             evaluation.resume_after_opening();
             evaluation.order_probes();
         } else if replicated.pages_for_harm {
-            evaluation.evaluate_closed(self.adaptive.as_deref_mut());
+            evaluation.evaluate_closed(self.adaptive.as_deref_mut(), machine);
             self.harm.evaluate_closed(&mut evaluation, machine);
         } else {
-            evaluation.evaluate_closed(self.adaptive.as_deref_mut());
+            evaluation.evaluate_closed(self.adaptive.as_deref_mut(), machine);
             evaluation.evaluate_suspended_count();
         }
         self.harm.evaluate_throttling(&mut evaluation);
@@ -198,14 +203,16 @@ impl Circuit {
 
 impl Evaluation<'_> {
     /// Applies the rules for a closed circuit in their order.
-    fn evaluate_closed(&mut self, mut adaptive: Option<&mut Adaptive>) {
+    fn evaluate_closed(&mut self, mut adaptive: Option<&mut Adaptive>, machine: &Machine) {
         let grace_ends_at = self.circuit.grace_ends_at.filter(|end| self.now < *end);
         match grace_ends_at {
             Some(end) => self.schedule(end),
             None => self.evaluate_opening(),
         }
         match &mut adaptive {
-            Some(adaptive) if !self.has_acted() && grace_ends_at.is_none() => adaptive.evaluate(self),
+            Some(adaptive) if !self.has_acted() && grace_ends_at.is_none() => {
+                adaptive.evaluate(self, machine)
+            }
             None if self.circuit.shed.is_some() && !self.circuit.policy.adaptive => {
                 self.act(Action::EndShedding, Rule::NotAdaptive.with([]))
             }

@@ -65,6 +65,8 @@ rules! {
     NothingSucceeds = "nothing_succeeds",
     /// A call of the trickle has an answer: the stop ends.
     Recovery = "recovery",
+    /// Other services than before yield under a limit.
+    Divide = "divide",
     /// A formula moves the rate of a limit or of a trickle.
     Adjust = "adjust",
     /// The lease of an unchanged shedding is half over.

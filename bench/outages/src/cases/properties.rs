@@ -245,6 +245,9 @@ impl<'a> Trial<'a> {
             stall: case.stall.clone(),
             nonsense: case.nonsense,
             restarts_in_incidents: true,
+            services: (case.processes.iter())
+                .map(|process| format!("service-{}", process.service))
+                .collect(),
             ..Setup::new(case.policy.clone(), 0)
         };
         Self::new(case, |run| fleet::simulate(run, case.seed, &setup))

@@ -1,6 +1,6 @@
 //! What the cluster has decided in a run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use brama_control::{Explained, Rule};
@@ -58,6 +58,8 @@ pub struct Journal {
     pub rules: BTreeMap<Rule, u32>,
     /// The process of each session.
     processes: BTreeMap<u128, usize>,
+    /// The services that have yielded under a limit.
+    pub yielded: BTreeSet<String>,
     /// The journal has the events up to this revision.
     revision: u64,
     /// The share of the calls that the circuit rejects by shedding.
@@ -104,6 +106,16 @@ impl Journal {
         let Some(circuit) = machine.health(&CIRCUIT) else {
             return;
         };
+        let sides = circuit
+            .division()
+            .into_iter()
+            .flat_map(|division| &division.yielding);
+        for name in sides.flat_map(|side| &side.services) {
+            if !self.yielded.contains(name.as_str()) {
+                self.yielded.insert(name.to_string());
+                self.note(format!("{name} yields"), None, now);
+            }
+        }
         let share = circuit.admitted_share();
         if std::mem::replace(&mut self.shed_share, 1.0 - share) != self.shed_share {
             self.note(format!("admits {:.2} % of the calls", 100.0 * share), None, now);

@@ -1,13 +1,14 @@
 //! Runs the [`Gate`] of one Rust client, in place of its tasks and of its connection. The
 //! client has its default settings.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use brama_client::admission::{
     self, Due, Gate, Inside, Next, NoAnswer, Outcomes, ReportKind, ReportSchedule, Settings, Source, Stalled,
     Ticket, Verdict, View, Wait,
 };
-use brama_core::command::{PermitId, ReportBatch, SessionStamp};
+use brama_core::command::{ClientName, PermitId, ReportBatch, SessionStamp};
 use brama_core::limits::SESSION_IDLE_MS;
 use brama_proto::v1;
 use rand::Rng;
@@ -45,6 +46,7 @@ pub(super) struct Process {
     /// Whether it neither states its load nor obeys a limit, like a caller of the plain API.
     pub(super) is_share_only: bool,
     pub(super) nonsense: Option<Nonsense>,
+    pub(super) service: Option<String>,
     /// It closes its client at this time, or after its last call. `None`: never.
     closes_at: Option<Instant>,
     alarm: Alarm,
@@ -84,6 +86,7 @@ impl Process {
             life: Life::Running,
             is_share_only: false,
             nonsense: None,
+            service: None,
             closes_at: lifetime.map(|lifetime| network::instant(clock) + lifetime),
             alarm: Alarm::default(),
             has_started: false,
@@ -292,7 +295,12 @@ impl Process {
                 self.running += 1;
                 clock.admit(request, call);
             }
-            Err(_) => clock.reject(request),
+            Err(rejection) => {
+                clock
+                    .load
+                    .advise(rejection.retry_after.unwrap_or_default().as_secs_f64());
+                clock.reject(request);
+            }
         }
     }
 
@@ -381,7 +389,12 @@ impl Process {
             session: Some(self.session),
             items,
             is_deciding: true,
-            client: None,
+            client: self.service.as_deref().map(|service| {
+                Arc::new(ClientName {
+                    service: service.into(),
+                    ..ClientName::default()
+                })
+            }),
         };
         self.session.sequence += 1;
         let request = self.request(Body::Report { batch, can_wait }, needs_views);

@@ -13,6 +13,7 @@ mod judge;
 mod ordinary;
 mod program;
 mod servers;
+mod services;
 mod special_cases;
 mod wrong_stops;
 

@@ -24,12 +24,17 @@ use crate::{Reason, Rule};
 const TOLERATED_LOSS: f64 = 0.04;
 /// Each failure that a limit avoids raises its tolerated loss as much as this many successes do.
 const AVOIDED_FAILURE_WEIGHT: f64 = 2.0;
+/// Under a division, each avoided failure raises the tolerated loss by this many more successes.
+/// Those who yield bear that loss, and the end of the limit would cost the others far more.
+const DIVIDED_LOSS: f64 = 0.13;
 /// The lowest share of successes by which the avoided failures are estimated. That estimate divides
 /// by the share.
 const MIN_BASELINE_SHARE: f64 = 0.04;
 /// A limit without a baseline fails the check if its successes and its rate have both fallen below
 /// this part, while the sign of load stays.
 const FALLEN_PART: f64 = 0.6;
+/// The mean successes of this many seconds show what a quota sustains, and not its burst.
+const BURST_TIME: f64 = 2.0;
 /// A figure counts as unchanged by a limit while it is within this factor of its baseline.
 const UNCHANGED_FACTOR: f64 = 0.6;
 /// The number of calls for which a rejected call can stand: itself, and a call inside it.
@@ -177,10 +182,18 @@ impl Trial {
             (Reference::Fall(_), false) => Reference::Unknown,
             (unchanged, _) => unchanged,
         };
-        match &mut self.reference {
-            Reference::Fall(fall) => fall.measure(fleet),
-            Reference::Baseline(_) | Reference::Unknown => None,
+        let Reference::Fall(fall) = &mut self.reference else {
+            return None;
+        };
+        // A quota can refuse all calls for most of each second.
+        let has_quota = self.calls.throttled > 0.0;
+        let measured = fall.measure(if has_quota { SETTLING_TIME } else { LAG }, fleet);
+        // The 429s of a quota begin when its burst is spent, so the successes just before are more
+        // than it sustains.
+        if has_quota && self.calls.time >= BURST_TIME {
+            fall.best_successes = fall.best_successes.min(self.calls.free_yield().rate);
         }
+        measured
     }
 
     /// Finds that the calls from before the limit refute its [`Prediction`].
@@ -230,15 +243,20 @@ impl Trial {
             (baseline.rate * fleet.traffic.latency).min(UNREPORTED_PER_CLIENT * fleet.demand.clients);
         // The calls of the last second and the running ones are not all reported yet.
         let chance = CHANCE_CALLS * counted_share + (baseline.rate + running).sqrt();
-        let tolerated = TOLERATED_LOSS * (expected + AVOIDED_FAILURE_WEIGHT * avoided) + chance;
+        let for_others = f64::from(fleet.demand.is_divided) * DIVIDED_LOSS * avoided;
+        let tolerated = TOLERATED_LOSS * (expected + AVOIDED_FAILURE_WEIGHT * avoided) + for_others + chance;
         if expected - calls.accepted() < tolerated {
             return None;
         }
         let limited = calls.to_yield(counted_share);
+        // The baseline can be a burst, and the wait must then end. Callers that repeat rejected
+        // calls lower the share under the limit, so that alone would keep it.
+        let mut least = limited.midpoint(baseline);
+        least.share = (least.share).max(baseline.share * (least.rate / baseline.rate).min(1.0));
         Some(Objection {
             reason: Rule::CostsSuccesses
                 .with([("successes", limited.rate), ("without_limit", baseline.rate)]),
-            ends_wait: Some(limited.midpoint(baseline)),
+            ends_wait: Some(least),
         })
     }
 
@@ -277,11 +295,12 @@ impl Fall {
     }
 
     /// Ends the current measurement if it is long enough, and returns its successes a second.
-    fn measure(&mut self, fleet: &Fleet) -> Option<f64> {
+    /// `shortest`: its least time in seconds.
+    fn measure(&mut self, shortest: f64, fleet: &Fleet) -> Option<f64> {
         let Fleet { traffic, now, .. } = *fleet;
         let calls = traffic.last_since(self.measures_from, f64::MAX, 0.0, now);
         let needed = match calls.samples_of(calls.successes) >= QUICK_SAMPLES {
-            true => traffic.latency.max(LAG),
+            true => traffic.latency.max(shortest),
             false => SPARSE_MEASUREMENT_CALLS * traffic.latency.max(MIN_SPARSE_CALL_TIME),
         };
         if calls.time < needed {

@@ -46,6 +46,8 @@ const RUNNING_VALID_CALLS: f64 = 2.0;
 const SLOT_TOLERANCE: f64 = 0.5;
 /// The search for a share begins at this part of `rate / demand`, which is surely too low.
 const LOWEST_SHARE_PART: f64 = 0.5;
+/// The limit of a side that yields is sized for a demand of at least this multiple of its rate.
+const RETURNING_DEMAND: f64 = 1.1;
 /// The steps of a bisection. They leave an error of a thousandth if its bounds differ by a factor
 /// of 100.
 const BISECTION_STEPS: usize = 12;
@@ -53,6 +55,7 @@ const BISECTION_STEPS: usize = 12;
 /// What one client that is not suspended asks for.
 #[derive(Clone, Copy, Default)]
 struct ClientDemand {
+    session: u128,
     /// The calls a second that the client wants to make.
     rate: f64,
     /// The part of `rate` that has ended.
@@ -81,6 +84,10 @@ struct GroupSums {
 pub(super) struct Demand {
     /// The groups of clients, the quietest first.
     groups: Vec<Group>,
+    /// The sessions of the clients whose demand is known, with their calls a second.
+    pub(super) rates: Vec<(u128, f64)>,
+    /// The clients of the fleet for which each of those stands.
+    pub(super) weight: f64,
     pub(super) clients: f64,
     /// The calls a second that the fleet wants to make.
     pub(super) total: f64,
@@ -92,7 +99,11 @@ pub(super) struct Demand {
     pub(super) timeout: Option<f64>,
     /// The option `slow_call_duration`.
     pub(super) slow: Option<f64>,
-    counted_share: f64,
+    pub(super) counted_share: f64,
+    /// The calls a second of one client below which a share sets the rate, and not the tokens.
+    min_token_rate: f64,
+    /// Whether some of the clients yield to the others.
+    pub(super) is_divided: bool,
     /// The seconds after which no call counts as running.
     pub(super) longest_call: f64,
 }
@@ -126,6 +137,7 @@ impl Demand {
             let is_rare = load.calls < MIN_EVIDENCE_CALLS;
             let time = load.time.max(if is_rare { usual_gap } else { MIN_RATE_TIME });
             demands.push(ClientDemand {
+                session: id,
                 rate: counted_share * load.calls / time,
                 ended_rate: counted_share * load.ended / time,
                 running: if is_current { f64::from(load.running) } else { 0.0 },
@@ -139,26 +151,17 @@ impl Demand {
             .map_or(DEFAULT_LONGEST_CALL, |timeout| LONGEST_CALL_TIMEOUTS * timeout)
             .max(OUTLIER * traffic.latency);
         bound_claims(&mut demands, usual / weight, longest_call / counted_share);
-        let mut groups = BTreeMap::<i32, GroupSums>::new();
-        for own in demands.iter().filter(|own| own.rate > 0.0) {
-            let group = groups
-                .entry(own.rate.log(GROUP_FACTOR).floor() as i32)
-                .or_default();
-            group.clients += weight;
-            group.rates += weight * own.rate;
-        }
+        let calling = demands.iter().filter(|own| own.rate > 0.0);
+        let rates: Vec<_> = calling.map(|own| (own.session, own.rate)).collect();
+        let mut groups = groups_of(rates.iter().map(|(_, rate)| *rate), weight);
         let sum = |of_client: fn(&ClientDemand) -> f64| weight * demands.iter().map(of_client).sum::<f64>();
         let in_excess = sum(|own| own.ended_rate * own.excess);
-        let known: f64 = groups.values().map(|sums| sums.rates).sum();
+        let known: f64 = groups.iter().map(|group| group.clients * group.rate).sum();
         // Thousands of clients, and short processes, report too seldom for a rate of their own.
         // A client that states no load hides the calls that wait in a queue.
         let is_complete = without_rate < MAX_UNKNOWN_SHARE * clients && known > 0.0 && traffic.latency > 0.0;
         let total = known.max(if is_complete { 0.0 } else { usual }).max(LEAST_DEMAND);
-        let of_group = |sums: GroupSums| Group {
-            clients: sums.clients * total / known,
-            rate: sums.rates / sums.clients,
-        };
-        let mut groups: Vec<_> = groups.into_values().map(of_group).collect();
+        groups.iter_mut().for_each(|group| group.clients *= total / known);
         if groups.is_empty() {
             let clients = f64::max(clients, 1.0);
             groups.push(Group {
@@ -169,6 +172,8 @@ impl Demand {
         let slow_ms = evaluation.circuit.policy.slow_call_duration_ms;
         Self {
             groups,
+            rates,
+            weight: weight * total / known.max(LEAST_DEMAND),
             clients,
             total,
             running: (sum(|own| own.running) - in_excess).max(0.0),
@@ -176,8 +181,50 @@ impl Demand {
             timeout,
             slow: (slow_ms > 0).then_some(slow_ms as f64 / 1000.0),
             counted_share,
+            min_token_rate: MIN_TOKEN_RATE,
+            is_divided: (evaluation.circuit.shed).is_some_and(|(shed, _)| shed.division.is_some()),
             longest_call,
         }
+    }
+
+    /// The demand of the clients with these of [`Demand::rates`].
+    pub(super) fn of_some(&self, rates: impl Iterator<Item = f64>) -> Self {
+        self.with_groups(groups_of(rates, self.weight))
+    }
+
+    /// The demand if each client asks for `factor` times as much.
+    pub(super) fn multiplied(&self, factor: f64) -> Self {
+        let mut groups = self.groups.clone();
+        groups.iter_mut().for_each(|group| group.rate *= factor);
+        self.with_groups(groups)
+    }
+
+    /// The demand for which the limit of a side is sized that yields, and may begin `rate` calls a
+    /// second. `has_queue`: whether a burst delays the calls of all others.
+    pub(super) fn yielding(&self, rate: f64, has_queue: bool) -> Self {
+        // A job that waits for the time to retry can return at any moment.
+        let mut side = self.multiplied((RETURNING_DEMAND * rate / self.total).max(1.0));
+        // A change from a share to tokens frees all that are saved.
+        if has_queue && self.total > OUTLIER * rate {
+            side.min_token_rate = f64::INFINITY;
+        }
+        side
+    }
+
+    fn with_groups(&self, groups: Vec<Group>) -> Self {
+        Self {
+            clients: groups.iter().map(|group| group.clients).sum(),
+            total: groups.iter().map(|group| group.clients * group.rate).sum(),
+            groups,
+            rates: Vec::new(),
+            ..*self
+        }
+    }
+
+    /// The calls a second that `some` of the clients get if all share `rate` fairly.
+    pub(super) fn fair_part(&self, some: &Self, rate: f64) -> f64 {
+        let level = self.level(rate, |rate| rate);
+        some.sum(|rate| rate.min(level))
     }
 
     /// The concurrency limit at which the fleet runs `total` calls that take `time` each. A client
@@ -260,7 +307,7 @@ impl Demand {
     fn pace(&self, rate: f64, begun: impl Fn(f64) -> f64) -> RunningLimit {
         let mut level = self.level(rate, &begun);
         let mut share = 1.0;
-        if level < MIN_TOKEN_RATE {
+        if level < self.min_token_rate {
             level *= SPARE_FACTOR;
             let fleet = |share: f64| self.sum(|rate| begun(share * rate).min(level));
             share = solve(fleet, rate, (rate / self.total).min(1.0) * LOWEST_SHARE_PART, 1.0);
@@ -300,6 +347,21 @@ impl Demand {
             .map(|group| group.clients * of_client(group.rate))
             .sum()
     }
+}
+
+/// The groups of the clients with these rates, the quietest first. Each stands for `weight` clients.
+fn groups_of(rates: impl Iterator<Item = f64>, weight: f64) -> Vec<Group> {
+    let mut groups = BTreeMap::<i32, GroupSums>::new();
+    for rate in rates {
+        let sums = groups.entry(rate.log(GROUP_FACTOR).floor() as i32).or_default();
+        sums.clients += weight;
+        sums.rates += weight * rate;
+    }
+    let group = |sums: GroupSums| Group {
+        clients: sums.clients,
+        rate: sums.rates / sums.clients,
+    };
+    groups.into_values().map(group).collect()
 }
 
 /// Bounds the largest value of each figure that a client only claims. Its ended calls count fully.

@@ -7,7 +7,7 @@ use brama_core::ClusterTime;
 
 use super::check::LimitStatus;
 use super::numbers::{
-    BELOW_CAPACITY, CAREFUL_SAMPLES, LAG, OWN_PAUSE_TIME, QUICK_SAMPLES, STEP_VIEWS_PER_SECOND,
+    BELOW_CAPACITY, CAREFUL_SAMPLES, LAG, OWN_PAUSE_TIME, QUICK_SAMPLES, RETRY_TIME, STEP_VIEWS_PER_SECOND,
 };
 use super::prediction::Prediction;
 use super::queue::Queue;
@@ -262,7 +262,8 @@ impl Limit {
             Purpose::Recovery => fleet.wanted(),
             Purpose::Overload { .. } => fleet.wanted() * ABOVE_DEMAND,
         };
-        if self.rate >= unused_from {
+        let job_may_return = fleet.demand.is_divided && self.relieved_for(fleet.now) < RETRY_TIME;
+        if self.rate >= unused_from && !job_may_return {
             Usage::Unused
         } else {
             Usage::Needed
@@ -306,14 +307,28 @@ impl Limit {
         ])
     }
 
+    /// Whether its formula keeps a queue short.
+    pub(super) fn is_for_queue(&self) -> bool {
+        matches!(self.formula, Formula::Queue(_))
+    }
+
     /// Whether the latest step drains.
     pub(super) fn is_draining(&self) -> bool {
         self.drained_at == self.stepped_at
     }
 
+    /// The calls a second that pass now.
+    pub(super) fn admitted_rate(&self) -> f64 {
+        self.rate * if self.is_draining() { DRAINING_SHARE } else { 1.0 }
+    }
+
     /// What the limit admits now.
     pub(super) fn admitted(&self, fleet: &Fleet) -> Admitted {
-        let rate = self.rate * if self.is_draining() { DRAINING_SHARE } else { 1.0 };
+        self.admitted_at(self.admitted_rate(), fleet)
+    }
+
+    /// What its formula admits if `rate` calls a second pass.
+    pub(super) fn admitted_at(&self, rate: f64, fleet: &Fleet) -> Admitted {
         match self.formula {
             Formula::Queue(queue) => queue.admitted(self, rate, fleet),
             Formula::Refusals(_) | Formula::Ramp => Admitted {

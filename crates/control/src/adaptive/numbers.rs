@@ -36,6 +36,11 @@ pub(super) const RATE_CUT: f64 = 0.85;
 /// Without a sign of load, a limit keeps `rate <= MAX_RATE_PER_ANSWERS * answers`. So the rate
 /// stays near what the dependency has shown to serve.
 pub(super) const MAX_RATE_PER_ANSWERS: f64 = 3.0;
+/// Under a division, the rate grows to at most this multiple of the answers. All growth goes to
+/// those who yield, and an excess would cost the calls of the others.
+pub(super) const DIVIDED_RATE_PER_ANSWERS: f64 = 1.3;
+/// The seconds for which a job that obeys the time to retry can seem to want little, or to be gone.
+pub(super) const RETRY_TIME: f64 = 10.0;
 /// Every call has ended after this multiple of the fleet's median timeout.
 pub(super) const LONGEST_CALL_TIMEOUTS: f64 = 2.0;
 /// A limit or a stop ends when no client has reported for this many milliseconds. Without reports,

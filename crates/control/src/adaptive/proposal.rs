@@ -1,13 +1,16 @@
 //! Keeps the replicated decision of an adaptive circuit in step with its phase.
 
-use brama_core::ClusterTime;
+use std::sync::Arc;
+
 use brama_core::controller::decision::{Action, Shed};
+use brama_core::status::division::{Division, Yielding};
 use brama_core::status::shedding::{ALL_CALLS, Shedding, SheddingCause};
+use brama_core::{ClusterTime, Machine};
 
 use super::demand::Demand;
 use super::phase::Phase;
 use super::rate_limit::FailureCause;
-use super::{Adaptive, Fleet};
+use super::{Adaptive, Fleet, division};
 use crate::evaluation::Evaluation;
 use crate::verdict::Verdict;
 use crate::{Reason, Rule};
@@ -87,11 +90,21 @@ impl Adaptive {
         reason: Option<Reason>,
         evaluation: &mut Evaluation,
         demand: &Demand,
+        machine: &Machine,
     ) {
         let at = evaluation.now;
-        let shed = self.decide_shedding(evaluation, demand);
+        let shed = self.decide_shedding(evaluation, demand, machine);
         if !are_alike(shed.as_ref(), self.applied.as_ref()) {
-            let reason = reason.unwrap_or_else(|| self.usual_reason(demand, at));
+            let reason = reason.unwrap_or_else(|| {
+                let mut usual = self.usual_reason(demand, at);
+                if !yielding(shed.as_ref())
+                    .map(services)
+                    .eq(yielding(self.applied.as_ref()).map(services))
+                {
+                    usual.rule = Rule::Divide;
+                }
+                usual
+            });
             self.pending = Some(Box::new(Pending { shed, reason, at }));
         }
     }
@@ -114,7 +127,12 @@ impl Adaptive {
 
     /// Decides what the circuit admits in this phase, and schedules the next change of that.
     /// `None`: the circuit has no incident.
-    fn decide_shedding(&mut self, evaluation: &mut Evaluation, demand: &Demand) -> Option<Shed> {
+    fn decide_shedding(
+        &mut self,
+        evaluation: &mut Evaluation,
+        demand: &Demand,
+        machine: &Machine,
+    ) -> Option<Shed> {
         let (traffic, now) = (&self.traffic, evaluation.now);
         let fleet = &Fleet { traffic, demand, now };
         if let Phase::Stopped(outage) = &self.phase {
@@ -156,6 +174,10 @@ impl Adaptive {
                 evaluation.schedule(limit.next_step_at(fleet));
                 shed.rate = limit.rate;
                 shed.client_rate = demand.client_rate(limit.rate);
+                if evaluation.circuit.divides_limits {
+                    let division = division::divide(limit, &self.usual_calls, fleet, evaluation, machine);
+                    shed.division = division.map(Arc::new);
+                }
                 limit.admitted(fleet)
             }
             Phase::Stopped(outage) => outage.search(self.capacity, fleet, evaluation),
@@ -189,6 +211,26 @@ fn renewal<'a>(evaluation: &Evaluation<'a>) -> Verdict<&'a Shed> {
     evaluation.met_from(due_at).map(|()| shed)
 }
 
+/// The sides of a decision that yield.
+fn yielding(shed: Option<&Shed>) -> impl Iterator<Item = &Yielding> {
+    let division = shed.and_then(|shed| shed.division.as_deref());
+    division.into_iter().flat_map(|division| &division.yielding)
+}
+
+/// Who yields, and why.
+fn services(side: &Yielding) -> impl PartialEq {
+    (side.cause, &side.services)
+}
+
+/// The figures of a decision that clients obey.
+fn numbers(shed: &Shed) -> impl Iterator<Item = f64> {
+    let portions = shed.division.as_deref().into_iter().flat_map(Division::portions);
+    let limits = portions
+        .map(|portion| portion.limit)
+        .chain([shed.limit.unwrap_or_default()]);
+    (limits.flat_map(|limit| [limit.running, limit.rate, limit.share])).chain([shed.shedding.share()])
+}
+
 /// Whether two decisions are so similar that clients would hardly notice a change.
 fn are_alike(a: Option<&Shed>, b: Option<&Shed>) -> bool {
     let (Some(a), Some(b)) = (a, b) else {
@@ -199,13 +241,11 @@ fn are_alike(a: Option<&Shed>, b: Option<&Shed>) -> bool {
     } else {
         LIMIT_TOLERANCE
     };
-    let numbers = |shed: &Shed| {
-        let limit = shed.limit.unwrap_or_default();
-        [shed.shedding.share(), limit.running, limit.rate, limit.share]
-    };
-    let mut pairs = numbers(a).into_iter().zip(numbers(b));
+    let mut pairs = numbers(a).zip(numbers(b));
+    let members = |shed| yielding(Some(shed)).map(|side| (services(side), &side.spared));
     let [a_at, b_at] = [a, b].map(|shed| shed.retry_at.unwrap_or_default());
     (a.is_stopped, a.shedding.cause) == (b.is_stopped, b.shedding.cause)
         && a_at.min(b_at).ms_until(a_at.max(b_at)) <= STATED_TOLERANCE_MS
+        && members(a).eq(members(b))
         && pairs.all(|(a, b)| a.max(b) <= tolerance * a.min(b))
 }

@@ -6,8 +6,8 @@
 
 use super::limit::{Formula, Limit, Pressure, Start, Step};
 use super::numbers::{
-    BELOW_CAPACITY, CAREFUL_SAMPLES, LAG, MANY_TIMEOUTS_SHARE, MAX_RATE_PER_ANSWERS, MIN_EVIDENCE_CALLS,
-    QUICK_SAMPLES, RATE_CUT,
+    BELOW_CAPACITY, CAREFUL_SAMPLES, DIVIDED_RATE_PER_ANSWERS, LAG, MANY_TIMEOUTS_SHARE,
+    MAX_RATE_PER_ANSWERS, MIN_EVIDENCE_CALLS, QUICK_SAMPLES, RATE_CUT,
 };
 use super::prediction::Prediction;
 use super::tally::Tally;
@@ -19,6 +19,9 @@ use crate::evaluation::Evaluation;
 /// The limit aims at `latency = TARGET_OF_BUDGET * budget`. A call then seldom times out, and the
 /// queue is seldom empty.
 const TARGET_OF_BUDGET: f64 = 0.5;
+/// That part under a division. The calls of those who do not yield come at random and are hardly
+/// limited, so the queue varies more.
+const DIVIDED_TARGET_OF_BUDGET: f64 = 0.3;
 /// Calls that usually take longer get the target
 /// `min(ABOVE_USUAL * usual_latency, MAX_TARGET_OF_TIMEOUT * timeout)`.
 const ABOVE_USUAL: f64 = 1.4;
@@ -132,7 +135,11 @@ impl Fleet<'_> {
     fn target(&self, budget: f64, usual: f64) -> f64 {
         let most = MAX_TARGET_OF_TIMEOUT * self.demand.timeout.unwrap_or(f64::MAX);
         let of_usual = (ABOVE_USUAL * usual).min(most);
-        of_usual.max(TARGET_OF_BUDGET * self.stated_budget().unwrap_or(budget))
+        let part = match self.demand.is_divided {
+            true => DIVIDED_TARGET_OF_BUDGET,
+            false => TARGET_OF_BUDGET,
+        };
+        of_usual.max(part * self.stated_budget().unwrap_or(budget))
     }
 
     /// Whether calls take longer than most clients wait, and are far from the timeouts of the
@@ -350,7 +357,11 @@ impl Queue {
             0.0
         } else if room > 1.0 && traffic.rise.is_none() {
             // The latency is the usual one, so the rate grows as far as the answers allow.
-            limit.rate.max(MAX_RATE_PER_ANSWERS * answers)
+            let factor = match fleet.demand.is_divided {
+                true => DIVIDED_RATE_PER_ANSWERS,
+                false => MAX_RATE_PER_ANSWERS,
+            };
+            limit.rate.max(factor * answers)
         } else {
             limit.rate
         };

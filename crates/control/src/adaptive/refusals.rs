@@ -1,7 +1,10 @@
 //! Keeps the rate just above that which a dependency accepts, if it refuses the other calls.
 
 use super::limit::{Formula, Limit, Pressure, Start, Step};
-use super::numbers::{CAREFUL_SAMPLES, LAG, MIN_EVIDENCE_CALLS, QUICK_SAMPLES, RATE_CUT, SETTLING_TIME};
+use super::numbers::{
+    BELOW_CAPACITY, CAREFUL_SAMPLES, DIVIDED_RATE_PER_ANSWERS, LAG, MIN_EVIDENCE_CALLS, QUICK_SAMPLES,
+    RATE_CUT, SETTLING_TIME,
+};
 use super::streak::Streaks;
 use super::tally::Tally;
 use super::traffic::Calls;
@@ -34,6 +37,9 @@ const EXCESS_FACTOR: f64 = 0.2;
 const MIN_REFUSED_SHARE: f64 = 0.03;
 /// The highest share of refusals at which a limit aims. A higher one would itself begin a limit.
 const MAX_REFUSED_SHARE: f64 = MANY_THROTTLED_SHARE;
+/// Under a division, a limit aims at this part of that share. The refusals hit those who do not
+/// yield too, so they cost more than an unused part of the quota does.
+const DIVIDED_REFUSED_PART: f64 = 0.3;
 /// The share of 429s from which the fleet counts as blocked. The limit then drains, and lowers its
 /// rate once.
 const BLOCKED_SHARE: f64 = 0.9;
@@ -217,6 +223,8 @@ pub(super) fn step(limit: &Limit, refusal: Refusal, fleet: &Fleet, time: f64) ->
         ),
     };
     let wanted = (EXCESS_FACTOR / limit.rate.sqrt()).clamp(least_share, MAX_REFUSED_SHARE);
+    let is_divided = fleet.demand.is_divided;
+    let wanted = wanted * if is_divided { DIVIDED_REFUSED_PART } else { 1.0 };
     // growth = wanted * 2^(relieved_for / doubling_time)
     // rate   = rate * exp((growth - refused) * time / reaction)
     // So the rate is steady when `refused = wanted`, and rises ever faster without refusals.
@@ -225,8 +233,13 @@ pub(super) fn step(limit: &Limit, refusal: Refusal, fleet: &Fleet, time: f64) ->
     let accepted = fleet
         .traffic
         .last(LAG + fleet.traffic.latency, QUICK_SAMPLES, fleet.now);
-    let least = accepted.rate(accepted.successes).min(limit.rate);
-    let rate = (limit.rate * ((growth - refused) * time / reaction).exp()).max(least);
+    let accepted = accepted.rate(accepted.successes);
+    let (least, most) = match is_divided {
+        true => (BELOW_CAPACITY * accepted, DIVIDED_RATE_PER_ANSWERS * accepted),
+        false => (accepted, f64::MAX),
+    };
+    let rate = limit.rate * ((growth - refused) * time / reaction).exp();
+    let rate = rate.max(least.min(limit.rate)).min(most.max(limit.rate));
     let pressure = match refused > wanted {
         true => Pressure::Overloaded,
         false => Pressure::Relieved,

@@ -72,6 +72,11 @@ impl Streaks {
         self.0[refusal as usize].as_deref()
     }
 
+    /// Whether refusals of all kinds are rare.
+    pub(super) fn are_none(&self) -> bool {
+        self.0.iter().all(Option::is_none)
+    }
+
     /// The calls of a measured streak, and the rule that begins a limit for it.
     pub(super) fn measured(&self) -> Option<(Rule, Tally)> {
         let (rule, streak) = match self.of(Throttled) {

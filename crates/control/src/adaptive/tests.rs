@@ -399,6 +399,37 @@ fn the_check_ends_a_limit_whose_successes_fall_with_its_rate() {
 }
 
 #[test]
+fn the_burst_of_a_quota_is_not_what_a_falling_limit_must_keep() {
+    let objection_at = |last_rate| {
+        let mut bench = Bench::after(Took(0.1));
+        bench.begin_queue(1.0);
+        bench.play(10.0, 20.0, &[Took(0.1), Took(0.1), Took(0.1), Throttled]);
+        bench.play(0.5, 40.0, &[Took(0.1)]);
+        assert_eq!(bench.objection(40.0, bench.now), None);
+        bench.play(4.0, last_rate, &[Took(0.1), Took(0.1), Took(0.1), Throttled]);
+        bench.objection(last_rate, bench.now)
+    };
+    assert_eq!(objection_at(20.0), None);
+    assert_eq!(objection_at(6.0), Some(Rule::CostsSuccesses));
+}
+
+#[test]
+fn the_wait_after_a_burst_ends_although_callers_have_repeated_their_rejections() {
+    let mut bench = Bench::after(Took(0.1));
+    let burst = bench.begin_check(&[Took(0.1), Throttled]);
+    let mut calls = [Rejected; 30];
+    calls[0] = Took(0.1);
+    bench.play(3.0, 300.0, &calls);
+    assert_eq!(bench.objection(10.0, bench.now), Some(Rule::CostsSuccesses));
+    let sustained = Yield {
+        rate: 0.7 * burst.rate,
+        share: 0.7 * burst.share,
+    };
+    let allows = |free| bench.waits.allows(Rule::Throttled, free, bench.now);
+    assert!(allows(sustained) && !allows(burst));
+}
+
+#[test]
 fn ignored_and_rejected_calls_are_no_evidence() {
     for (calls, time) in [
         ([Ignored, Rejected], 1.0),

@@ -40,7 +40,7 @@ const RECENT_FAILURE_SAMPLES: f64 = 5.0;
 /// The longest time for which reports are assumed to lag behind long calls, in seconds.
 const MAX_REPORT_LAG: f64 = OWN_PAUSE_TIME;
 /// The usual figures decay with the time constant `max(USUAL_TIME, USUAL_CALLS * latency)` seconds.
-const USUAL_TIME: f64 = 20.0;
+pub(super) const USUAL_TIME: f64 = 20.0;
 /// The usual figures cover at least the time of this many calls in a row: see [`USUAL_TIME`].
 const USUAL_CALLS: f64 = 10.0;
 /// The latency has risen if `latency > RISE_FACTOR * usual_latency`. A smaller change can be noise.

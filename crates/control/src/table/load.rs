@@ -8,6 +8,8 @@ use super::timeout::ObservedTimeout;
 pub(crate) const DEMAND_TIME: f64 = 1.0;
 /// The demand of a client covers at least this many calls, however rarely it calls.
 const DEMAND_CALLS: f64 = 8.0;
+/// The time constant with which the peak of a demand decays, in seconds.
+const PEAK_TIME: f64 = 20.0;
 /// The number of successes in the moving average [`ClientLoad::excess`].
 const EXCESS_SUCCESSES: f64 = 8.0;
 
@@ -20,6 +22,10 @@ pub(crate) struct ClientLoad {
     pub(crate) time: f64,
     /// The part of `calls` that has ended. The rest is only the client's claim.
     pub(crate) ended: f64,
+    /// The highest recent demand, in calls a second.
+    pub(crate) peak: f32,
+    /// The recent reports with rejections. They show how the client reacts to those.
+    pub(crate) rejecting_reports: f32,
     pub(crate) running: u32,
     /// The milliseconds after which the client's calls fail. 0: that is not known.
     pub(crate) timeout_ms: u64,
@@ -65,6 +71,9 @@ impl ClientLoad {
         self.calls = (kept * self.calls + added).max(0.0);
         self.time = kept * self.time + gap;
         self.ended = kept * self.ended + ended;
+        let kept = (-gap / PEAK_TIME).exp() as f32;
+        self.peak = (kept * self.peak).max((self.calls / self.time.max(DEMAND_TIME)) as f32);
+        self.rejecting_reports = kept * self.rejecting_reports + f32::from(all.rejected > 0);
         begun
     }
 

@@ -8,6 +8,8 @@ impl Demand {
                 clients: 10.0,
                 rate: total / 10.0,
             }],
+            rates: Vec::new(),
+            weight: 1.0,
             clients: 10.0,
             total,
             running,
@@ -15,12 +17,15 @@ impl Demand {
             timeout: Some(1.0),
             slow: None,
             counted_share: 1.0,
+            is_divided: false,
+            min_token_rate: MIN_TOKEN_RATE,
             longest_call: 2.0,
         }
     }
 }
 
 const QUIET: ClientDemand = ClientDemand {
+    session: 0,
     rate: 2.0,
     ended_rate: 2.0,
     running: 1.0,

@@ -1,0 +1,162 @@
+//! Finds the clients that crowd out the others under a limit.
+//!
+//! Equal parts for all services would give a job of 2 workers half of what a large service needs.
+//! So only many clients are a crowd, and only if they cause the overload, in one of two ways:
+//!
+//! - A service *surges* if it has most of the clients, and asks for more than all others and for
+//!   several times its usual rate.
+//! - *Greedy* clients ask for many times what the dependency serves, as when they repeat each
+//!   rejected call at once. The *quiet* clients of their services are spared.
+
+use std::collections::BTreeMap;
+
+use brama_core::status::division::{MAX_SPARED_CLIENTS, MAX_YIELDING_SERVICES, Yielding};
+
+use super::services::UsualCalls;
+use crate::tuning::OUTLIER;
+
+/// A service surges from this multiple of its usual rate on. A busy hour is no surge.
+const SURGE_FACTOR: f64 = 3.0;
+/// The fewest calls a second of a greedy client. Lower rates differ much by chance.
+const MIN_GREEDY_RATE: f64 = 5.0;
+/// The fewest greedy clients that are a crowd although they are not most of the clients.
+const MIN_CROWD: f64 = 8.0;
+/// A client is quiet if a greedy one asks for this many times as much.
+const QUIET_FACTOR: f64 = 2.5;
+/// The peak of a quiet client is at most this part of the rate of a greedy one.
+const QUIET_PEAK: f64 = 0.8;
+/// Clients are spared only while the demand of nearly all is known.
+const MAX_SPARING_WEIGHT: f64 = 1.25;
+
+/// A client that asks for calls.
+#[derive(Clone, Copy)]
+pub(super) struct Caller<'a> {
+    pub(super) session: u128,
+    /// `None`: it has stated none, so it cannot get a limit of its own.
+    pub(super) service: Option<&'a str>,
+    /// The calls a second that it wants to make.
+    pub(super) rate: f64,
+    /// The highest recent value of that.
+    pub(super) peak: f64,
+    /// Whether its rate shows how it reacts to rejections.
+    pub(super) is_tested: bool,
+    /// Whether it has stopped to call. Its rate is then a guess.
+    pub(super) is_silent: bool,
+}
+
+/// The clients that yield for crowding.
+pub(super) struct Crowd<'a> {
+    /// In ascending order.
+    pub(super) services: Vec<&'a str>,
+    /// In ascending order.
+    pub(super) spared: Vec<u128>,
+    /// Their part of the usual calls. 0: they are greedy, or it is not known.
+    pub(super) usual_part: f64,
+}
+
+/// What the search for a crowd reads.
+pub(super) struct Search<'a, 'b> {
+    /// The clients, the busiest first.
+    pub(super) callers: &'b [Caller<'a>],
+    /// The clients of the fleet for which each of them stands.
+    pub(super) weight: f64,
+    /// The calls a second that the limit admits.
+    pub(super) rate: f64,
+    pub(super) usual: &'b UsualCalls,
+    /// The crowd of the applied decision.
+    pub(super) last: Option<&'b Yielding>,
+}
+
+impl Crowd<'_> {
+    pub(super) fn has(&self, caller: &Caller) -> bool {
+        (caller.service).is_some_and(|name| self.services.binary_search(&name).is_ok())
+            && self.spared.binary_search(&caller.session).is_err()
+    }
+}
+
+impl<'a> Search<'a, '_> {
+    /// `None`: nobody crowds out the others.
+    pub(super) fn crowd(&self) -> Option<Crowd<'a>> {
+        let leaves_others = |crowd: &Crowd| {
+            (1..=MAX_YIELDING_SERVICES).contains(&crowd.services.len())
+                && !self.callers.iter().all(|caller| crowd.has(caller))
+        };
+        let heard: Vec<_> = self
+            .callers
+            .iter()
+            .copied()
+            .filter(|caller| !caller.is_silent)
+            .collect();
+        let greedy = Search {
+            callers: &heard,
+            ..*self
+        }
+        .greedy();
+        (greedy.filter(leaves_others)).or_else(|| self.surging().filter(leaves_others))
+    }
+
+    /// The rates of the clients of each service, the highest first.
+    fn rates(&self) -> BTreeMap<&'a str, Vec<f64>> {
+        let mut rates = BTreeMap::<_, Vec<f64>>::new();
+        for caller in self.callers {
+            if let Some(name) = caller.service {
+                rates.entry(name).or_default().push(caller.rate);
+            }
+        }
+        rates
+    }
+
+    fn greedy(&self) -> Option<Crowd<'a>> {
+        // With a client for each admitted call a second, a common limit starves the quiet ones,
+        // however many those are.
+        let rank = (self.callers.len() / 2).min((self.rate.max(MIN_CROWD) / self.weight) as usize);
+        let typical = self.callers.get(rank)?.rate;
+        let quiet = typical / QUIET_FACTOR;
+        let busy = self.callers.iter().map(|caller| caller.rate);
+        let asked: f64 = busy.filter(|rate| *rate > quiet).sum();
+        let has_gap = self.last.is_some() || OUTLIER * self.callers.last()?.rate < typical;
+        if typical < MIN_GREEDY_RATE || self.weight * asked < OUTLIER * self.rate || !has_gap {
+            return None;
+        }
+        // One of a few quiet clients can seem busy by chance, but not as busy as the crowd.
+        let is_greedy = |rates: &[f64]| rates[0] >= typical || rates[rates.len() / 2] >= QUIET_PEAK * typical;
+        let greedy = self.rates().into_iter().filter(|(_, rates)| is_greedy(rates));
+        let mut crowd = Crowd {
+            services: greedy.map(|(name, _)| name).collect(),
+            spared: Vec::new(),
+            usual_part: 0.0,
+        };
+        // A greedy client seems quiet while its calls pass, so only its rejections count as proof.
+        let is_quiet = |caller: &&Caller| {
+            let was_spared = self
+                .last
+                .is_some_and(|last| last.spared.contains(&caller.session));
+            caller.peak <= QUIET_PEAK * typical && (was_spared || (caller.is_tested && caller.rate <= quiet))
+        };
+        let members = self.callers.iter().filter(|caller| crowd.has(caller));
+        let mut spared: Vec<_> = members.filter(is_quiet).map(|caller| caller.session).collect();
+        spared.sort_unstable();
+        // A list that leaves quiet clients out would make those yield.
+        let is_whole = self.weight < MAX_SPARING_WEIGHT && spared.len() <= MAX_SPARED_CLIENTS;
+        if is_whole {
+            crowd.spared = spared;
+        }
+        Some(crowd)
+    }
+
+    fn surging(&self) -> Option<Crowd<'a>> {
+        let (name, own) = (self.rates().into_iter()).find(|(_, own)| 2 * own.len() > self.callers.len())?;
+        let asked = self.weight * own.iter().sum::<f64>();
+        let of_all = self.weight * self.callers.iter().map(|caller| caller.rate).sum::<f64>();
+        let usual = self.usual.rate(|other| other == name);
+        let surges = 2.0 * asked > of_all && usual.is_some_and(|usual| asked > SURGE_FACTOR * usual);
+        // A job that obeys the time to retry asks for little more than it gets.
+        let yields = (self.last).is_some_and(|last| last.services.iter().any(|other| other == name));
+        let usual_of_all = self.usual.rate(|_| true).unwrap_or(0.0);
+        (surges || yields).then(|| Crowd {
+            services: vec![name],
+            spared: Vec::new(),
+            usual_part: usual.unwrap_or(0.0) / usual_of_all.max(f64::MIN_POSITIVE),
+        })
+    }
+}
