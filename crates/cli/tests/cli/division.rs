@@ -126,7 +126,7 @@ async fn circuit(endpoints: &[String], service: usize) -> (usize, Circuit) {
 fn a_named_service_yields_at_once_and_under_a_new_leader() {
     let cluster = Cluster::start(&three_nodes_with_elections(""));
     let (nodes, bank) = (cluster.endpoints(), "shop / bank");
-    let runtime = Arc::new(tokio::runtime::Runtime::new().unwrap());
+    let runtime = tokio::runtime::Runtime::new().unwrap();
     let circuits = [0, 1, 0, 1].map(|service| runtime.block_on(circuit(&nodes, service)));
     let mut command = client(&nodes);
     command.env("BRAMA_SERVICE", SERVICES[2]);
@@ -134,8 +134,8 @@ fn a_named_service_yields_at_once_and_under_a_new_leader() {
     let dependency = Arc::new(Dependency::default());
     let (server, upstream) = (dependency.clone(), proxy.upstream.try_clone().unwrap());
     std::thread::spawn(move || server.serve(&upstream));
-    let (caller, address, its_runtime) = (dependency.clone(), proxy.address.clone(), runtime.clone());
-    let calls = std::thread::spawn(move || its_runtime.block_on(caller.call(&circuits, &address)));
+    let (caller, address) = (dependency.clone(), proxy.address.clone());
+    let calls = std::thread::spawn(move || runtime.block_on(caller.call(&circuits, &address)));
 
     let shown = |args: &[&str], holds: &dyn Fn(&str) -> bool| {
         eventually(|| {

@@ -51,12 +51,14 @@ scripts! {
     a_closed_circuit_has_a_grace_period
     a_full_table_gives_up_idle_circuits
     a_full_table_gives_up_offered_circuits
+    a_limit_is_divided
     a_rate_holds_without_the_worst_clients
     acquire
     adaptive_rules
     added_options
     an_overload_becomes_an_outage
     available
+    background_services
     batches
     bootstrap
     bulk

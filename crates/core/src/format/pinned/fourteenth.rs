@@ -3,7 +3,7 @@
 use super::{TIME, name};
 use crate::command::offer::Offer;
 use crate::command::{
-    Batch, Bootstrap, Caller, Command, Configure, Declare, Register, ReportBatch, ReportItem,
+    Batch, Bootstrap, Caller, Command, Configure, Declare, Register, ReportBatch, ReportItem, SessionStamp,
 };
 use crate::controller::decision::{Action, Decision, Shed};
 use crate::event::incident::Trigger;
@@ -136,6 +136,15 @@ pub(super) fn batch() -> Batch {
                 policy: Policy::new().adaptive(true),
                 ..Register::new(name(None, "search"))
             })),
+            Command::Report(ReportBatch {
+                session: Some(SessionStamp { id: 300, sequence: 1 }),
+                items: vec![ReportItem::new(
+                    name(None, "search"),
+                    Summary::of(Outcome::Success),
+                )],
+                is_deciding: true,
+                client: None,
+            }),
             Command::Decide {
                 term: 7,
                 decisions: vec![incident, divided_limit()],
