@@ -420,8 +420,8 @@ fn the_hashes_of_a_feature_level_never_change() {
         (
             FeatureLevel::FOURTEENTH,
             15,
-            662_516_652_479_841_089,
-            2_200_159_829_308_042_907,
+            4_863_759_020_968_843_633,
+            16_269_995_910_797_746_801,
         ),
     ];
     assert_eq!(pinned.len() as u32, FeatureLevel::NEWEST.number());

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use brama_core::FeatureLevel;
 use brama_core::policy::EffectivePolicy;
 use brama_core::policy::spec::OPTIONS;
 use brama_harness::size::size;
@@ -229,7 +230,10 @@ fn shown(cluster: &OneNode) -> Vec<Shown> {
             .collect();
         // The newer options have an origin only if a layer sets them.
         let built_in = EffectivePolicy::default().all_values();
-        for option in OPTIONS {
+        for option in OPTIONS
+            .iter()
+            .filter(|option| option.level > FeatureLevel::EIGHTH)
+        {
             let text = || option_text(option.kind, option.value(&built_in).unwrap(), |ms| ms.to_string());
             values.entry(option.name.to_owned()).or_insert_with(text);
         }
