@@ -36,6 +36,8 @@ use crate::simulation::{self, Clock, Ending, Guard, Load, Request};
 use crate::world::World;
 
 const NODES: usize = 3;
+/// The [`Setup::commit_time`] of nodes that are not busy.
+pub(crate) const COMMIT_TIME: f64 = 0.003;
 /// The seconds after which a client without a node decides alone.
 const UNREACHABLE_AFTER: f64 = 3.0;
 /// The most seconds that a client needs to find a node after a stall.
@@ -46,6 +48,8 @@ const RECONNECT_TIME: f64 = 2.0;
 pub struct Setup {
     /// The feature level of the cluster.
     pub level: FeatureLevel,
+    /// The mean seconds from a proposal until all nodes have applied it.
+    pub commit_time: f64,
     /// The policy of the circuit.
     pub policy: Policy,
     /// When each process takes requests, in seconds. It ends when its last call has ended.
@@ -81,6 +85,7 @@ impl Setup {
     pub fn new(policy: Policy, processes: usize) -> Self {
         Self {
             level: FeatureLevel::NEWEST,
+            commit_time: COMMIT_TIME,
             policy,
             lives: vec![0.0..f64::INFINITY; processes],
             leader_dies_at: None,
@@ -99,6 +104,7 @@ pub fn run(scenario: &Scenario, seed: u64, level: FeatureLevel, policy: &Policy)
     let expiry = Expiry::Ms((scenario.parameters.expiry * 1000.0) as u64);
     let setup = Setup {
         level,
+        commit_time: scenario.parameters.commit_time,
         is_share_only: scenario.parameters.share_only,
         ..Setup::new(policy.clone().expiry(expiry), scenario.parameters.replicas)
     };

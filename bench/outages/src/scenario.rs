@@ -65,6 +65,9 @@ pub struct Parameters {
     /// With --simulated: the clients state no times and obey only a share
     #[arg(long)]
     pub share_only: bool,
+    /// With --simulated: mean time until the nodes have applied an entry. Busy ones need longer
+    #[arg(long, default_value_t = crate::fleet::COMMIT_TIME, value_parser = positive)]
+    pub commit_time: f64,
 }
 
 impl Default for Parameters {

@@ -5,6 +5,7 @@ mod eviction;
 mod failure_rate;
 pub(crate) mod fleet_run;
 pub(crate) mod load;
+mod onset;
 mod proven;
 mod returns;
 pub(crate) mod run;
@@ -22,6 +23,7 @@ use brama_core::machine::ControlledCircuit;
 use self::client::{Client, Suspension};
 use self::failure_rate::{EndedRun, FailureRate};
 use self::fleet_run::{FleetRun, NewFailures};
+use self::onset::Onset;
 use self::proven::ProvenClients;
 use self::returns::Returns;
 use self::run::StrayCalls;
@@ -59,6 +61,8 @@ pub(crate) struct Table {
     pub(crate) successes: u64,
     /// The share of failures among the calls that count for runs, before the current run.
     pub(crate) usual_failures: FailureRate,
+    /// Set while `usual_failures` may be learning an outage.
+    pub(crate) onset: Option<Onset>,
     /// The share of failures among the calls of the clients that also have successes.
     pub(crate) stray_failures: FailureRate,
     /// The calls of the clients that work, against which a run of one client is evaluated.
@@ -173,6 +177,7 @@ impl Table {
             false => FleetRun::default(),
         };
         self.outage_since = None;
+        self.onset = None;
         self.proven = ProvenClients::default();
         self.clients.values_mut().for_each(|client| client.on_closed());
         self.count_row_bytes();
@@ -213,6 +218,15 @@ impl Table {
                 began_at: run.began_at().unwrap_or(at),
                 called_at: last_success_began_at(calls, at),
             };
+            // A spike that has outlasted its onset, or an opening, gets no second one.
+            let usual = &self.usual_failures;
+            let new = (!usual.has_spike()).then(|| Onset::new(ended.began_at, usual.lasting));
+            let failed_at = if summary.failures > 0 {
+                at
+            } else {
+                client.failed_at
+            };
+            self.onset = (self.onset.or(new)).and_then(|onset| onset.continued_by(&ended, failed_at));
             self.usual_failures.count(&ended, tuning);
             self.successes += u64::from(calls.client.is_some());
             self.stray_calls.successes += counted.successes;

@@ -19,8 +19,6 @@ use super::network::{self, Alarm, CIRCUIT};
 use super::{Event, Fleet, Journal, NODES, Setup};
 use crate::simulation::Clock;
 
-/// The mean time from a proposal until all nodes have applied it.
-const COMMIT_TIME: f64 = 0.003;
 /// The default election timeouts of a node.
 const ELECTION_TIME: std::ops::Range<f64> = 0.5..1.0;
 /// The time after which a follower judges what is due, and drops its decisions.
@@ -56,6 +54,8 @@ pub(super) struct Log {
     /// The leader, or the winner of the election that runs.
     leader: usize,
     term: u64,
+    /// See [`Setup::commit_time`].
+    commit_time: f64,
     /// When the last election ends, and when the last entry is applied, in nanoseconds.
     elected_at: u64,
     applied_at: u64,
@@ -84,6 +84,7 @@ impl Log {
             controllers: [(); NODES].map(|()| Some(Controller::default())),
             leader: 0,
             term: 1,
+            commit_time: setup.commit_time,
             elected_at: 0,
             applied_at: 0,
             stalled_at: None,
@@ -206,7 +207,7 @@ impl Log {
         let election = self.elected_at.saturating_sub(clock.nanos());
         self.applied_at = self
             .applied_at
-            .max(network::after_about(COMMIT_TIME, clock) + election);
+            .max(network::after_about(self.commit_time, clock) + election);
         clock.at_nanos(self.applied_at, Event::Commit(Entry { proposer, commands }));
     }
 
