@@ -1,7 +1,8 @@
 """Compares the processor time of calls with pybreaker, in alternating rounds."""
 
-from collections.abc import Callable
-from contextlib import AbstractContextManager, ExitStack
+import asyncio
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager, ExitStack, closing
 from itertools import count, cycle
 from statistics import median
 from time import process_time
@@ -12,7 +13,7 @@ import pybreaker
 import brama
 from conformance.cluster import Cluster
 
-ROUNDS, CALLS = 15, 1_000
+ROUNDS, CALLS = 15, 10_000
 NEVER = 1_000_000_000
 Call = Callable[[], object]
 
@@ -24,6 +25,28 @@ def work() -> None:
 def block(guard: Callable[[], AbstractContextManager[object]]) -> Call:
     def run() -> None:
         with guard():
+            pass
+
+    return run
+
+
+async def work_async() -> None:
+    pass
+
+
+def in_loop(loop: asyncio.AbstractEventLoop, function: Callable[[], Awaitable[None]]) -> Call:
+    async def run() -> None:
+        for _ in range(CALLS):
+            await function()
+
+    return lambda: loop.run_until_complete(run())
+
+
+def rejected(guarded: Call) -> Call:
+    def run() -> None:
+        try:  # noqa: SIM105 - `suppress` would cost a tenth of the call.
+            guarded()
+        except (brama.Rejected, pybreaker.CircuitBreakerError):
             pass
 
     return run
@@ -50,10 +73,11 @@ def alternating(guard: Callable[[Call], Call]) -> Call:
     return lambda: next(calls)()
 
 
-def compare(label: str, ours: Call, theirs: Call) -> None:
+def compare(label: str, ours: Call, theirs: Call, runs: int = CALLS) -> None:
+    """So many `runs` of `ours` or `theirs` make `CALLS` calls."""
     # Processor time includes the threads of the client.
     rounds = [
-        [timeit(call, timer=process_time, number=CALLS) / CALLS * 1e6 for call in (ours, theirs)]
+        [timeit(call, timer=process_time, number=runs) / CALLS * 1e6 for call in (ours, theirs)]
         for _ in range(ROUNDS)
     ]
     own, other = map(median, zip(*rounds, strict=True))
@@ -73,6 +97,22 @@ def main() -> None:
         compare("success, slow-call limit", timed(work), other(work))
         compare("success, with", block(circuit.guard), block(other.calling))
         assert circuit.status().successes == 2 * ROUNDS * CALLS
+
+        usual = client.circuit("usual", brama.Policy(adaptive=True), timeout=2)
+        compare("success, adaptive, timeout", usual(work), other(work))
+
+        async def in_other() -> None:
+            with other.calling():
+                await work_async()
+
+        with closing(asyncio.new_event_loop()) as loop:
+            compare("the same, async", in_loop(loop, usual(work_async)), in_loop(loop, in_other), runs=1)
+
+        opened, other_opened = client.circuit("open"), pybreaker.CircuitBreaker(reset_timeout=3600)
+        opened.open(expiry=3600)
+        other_opened.open()
+        compare("rejection", rejected(opened(work)), rejected(other_opened(work)))
+        assert opened.status().rejected == ROUNDS * CALLS
 
         down = client.circuit("down", brama.Policy(max_attempts=NEVER))
         long = "GET https://me:pw@bank/pay?id=1 token=abc failed; " * 200

@@ -3,12 +3,14 @@
 import gc
 import weakref
 from collections import Counter
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from random import Random
 
 import pytest
 
-from brama import Client, Policy
+from brama import Client, Policy, Rejected
 from brama._admission.gate import Gate
 from brama._admission.recorder import Recorder
 from brama._admission.shared import Shared
@@ -152,3 +154,37 @@ def test_a_regular_report_leaves_out_idle_circuits() -> None:
         assert reporter.plan() == 0
     assert reporter._round
     assert list(reporter._round.due) == [busy.key]
+
+
+@pytest.mark.parametrize("style", ["decorator", "call"])
+@pytest.mark.parametrize("mode", [{}, {"mode": {"remaining_ms": 9000}}], ids=["open", "forced"])
+def test_a_repeated_rejection_equals_the_first_and_ends_with_its_cause(style: str, mode: Json) -> None:
+    circuit, shared, now = Client(standalone=True).circuit("a"), unconnected(), 100.0
+    shared.now = lambda: now
+    circuit._runtime().shared = shared
+    gate = circuit._cached = gate_with(shared, {})
+    call: Callable[[], int] = circuit(int) if style == "decorator" else partial(circuit.call, int)
+
+    def show(view: Json) -> None:
+        with shared.lock:
+            gate.on_view({"generation": 2, "revision": 2, "state": "open"} | view, True)
+
+    def rejection() -> tuple[object, ...]:
+        with pytest.raises(Rejected) as caught:
+            call()
+        return caught.value.cause, *caught.value.args
+
+    cause = "forced" if mode else "open"
+    show({"admit": "none", "reason": "down", "retry_after_ms": 8000} | mode)
+    assert rejection() == (cause, "a", "open", "down", 8)
+    now += 2
+    assert gate.refusal
+    assert rejection() == rejection() == (cause, "a", "open", "down", 6)
+    now += 6  # The half-open view is late, so the advice applies.
+    assert rejection()[-1] == pytest.approx(0.625, abs=0.125)
+    show({"admit": "none", "reason": "other"} | mode)
+    assert rejection() == rejection() == (cause, "a", "open", "other", None)
+    show({"admit": "all", "generation": 3, "revision": 3, "state": "closed"})
+    assert call() == 0
+    with shared.lock:
+        assert sum(item["summary"]["rejected"] for _, item in gate.recorder.take(True, now)) == 6

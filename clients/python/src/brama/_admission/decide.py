@@ -1,7 +1,7 @@
 """Admits or rejects one call, or says how long it must wait for that decision.
 
-See "Decide" in docs/internals/mechanisms.md. `decide` takes the client's lock, and the other
-functions need it.
+See "Decide" in docs/internals/mechanisms.md. `decide` and `reject_again` take the client's lock,
+and the other functions need it.
 """
 
 from math import inf
@@ -11,7 +11,7 @@ from .gate import Gate
 from .load import SHARED_SLOT
 from .offline_breaker import OfflineBreaker
 from .probes import Probes
-from .ticket import OVERDUE, UNCOUNTED, Caller, Running, Ticket
+from .ticket import OVERDUE, UNCOUNTED, Caller, Refusal, Running, Ticket
 
 # A rejected call is told to try again after this many seconds if no better time is known.
 _RETRY_SOON = 0.1
@@ -51,6 +51,9 @@ def decide(gate: Gate, caller: Caller, call: Running) -> Ticket | float:
             cause = "forced" if view.mode_until else ""
             # The open period can be over before the half-open view arrives.
             wait = view.retry_at - now if now < view.retry_at else _advise(gate, now)
+            if gate.watched and gate.is_settled():
+                until = min(view.retry_at, state.unanswered_at, gate.timers.next_at)
+                gate.refusal = Refusal(view.state, view.reason, cause, view.retry_at, until)
             raise _reject(gate, view.state, view.reason, wait, now, cause)
         # 6. Half-open.
         if view.admit == "ask":
@@ -70,6 +73,14 @@ def decide(gate: Gate, caller: Caller, call: Running) -> Ticket | float:
             raise _reject(gate, view.state, "the circuit has just closed", _RETRY_SOON, now, "ramp")
         # 9. Admit.
         return state.ticket
+
+
+def reject_again(gate: Gate, refusal: Refusal, now: float) -> Rejected:
+    """Repeats `gate.refusal`. Its first rejection has told the log, and none begins a backoff."""
+    with gate.shared.lock:
+        rejected = _count(gate, refusal.state, refusal.reason, refusal.retry_at - now, now, refusal.cause)
+    gate.shared.log_rejections()
+    return rejected
 
 
 def awaits_view(gate: Gate, caller: Caller, now: float) -> float:
@@ -176,17 +187,23 @@ def _shed(gate: Gate, now: float) -> Rejected:
     return _reject(gate, view.state, view.shed_failure, wait or _RETRY_SOON, now, "shedding")
 
 
-def _reject(gate: Gate, state: str, reason: str | None, wait: float, now: float, cause: str = "") -> Rejected:
+def _count(gate: Gate, state: str, reason: str | None, wait: float, now: float, cause: str) -> Rejected:
     """Counts a rejection, and returns its exception. `cause` is empty if the state is the cause."""
     gate.recorder.count_rejection(now)
-    gate.readiness.on_rejection(wait, gate.watched, now)
     if cause not in ("forced", "ramp", "shedding"):
         gate.state.own_breaker.add(1, False, gate.state.view.offline, now)
-    if gate.state.breaker and not gate.shared.standalone:
-        cause = "suspended" if gate.state.suspended else "offline"
-    rejected = Rejected(str(gate), state, reason, max(wait, 0) if wait < inf else None)
+    rejected = Rejected(gate.label, state, reason, wait if wait < inf else None)
     rejected._cause = cause
-    if cause == "shedding":
+    return rejected
+
+
+def _reject(gate: Gate, state: str, reason: str | None, wait: float, now: float, cause: str = "") -> Rejected:
+    """Like `_count`. It also tells the consumers and the log."""
+    gate.readiness.on_rejection(wait, gate.watched, now)
+    rejected = _count(gate, state, reason, max(wait, 0), now, cause)
+    if gate.state.breaker and not gate.shared.standalone:
+        rejected._cause = "suspended" if gate.state.suspended else "offline"
+    elif cause == "shedding":
         rejected._shedding = gate.state.view.shed_reason
     elif cause == "ramp":
         # No view announces the end of a ramp, which the log must tell.

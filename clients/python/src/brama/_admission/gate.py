@@ -4,7 +4,7 @@ See "Gates and views" in docs/internals/mechanisms.md.
 
 Most calls change no decision, and take shortcuts: the ticket in `fast` skips `decide`, a quiet
 success only increments a counter, and a `Streak` stores the calls after a failure. All other
-outcomes take the general path in `end`.
+outcomes take the general path in `end`. While the circuit is open, `refusal` skips `decide`.
 
 `is_probing`, `end`, `fail_quietly` and `succeed` take the client's lock. `delays_siblings` needs no
 lock. The other methods need it.
@@ -28,7 +28,7 @@ from .registration import Registration
 from .rejection_log import Rejections
 from .shared import Shared
 from .state import State
-from .ticket import Running, Ticket
+from .ticket import Refusal, Running, Ticket
 from .timers import Timers
 from .view import Reporting, View, offline_view
 
@@ -50,6 +50,7 @@ class Gate:
     def __init__(self, shared: Shared, name: Json, declared: Json) -> None:
         """`name` names the circuit. `declared` is the program's registration, with the policy."""
         self.shared, self.name, self.key = shared, name, key_of(name)
+        self.label = " / ".join(name.values())
         self.registration = Registration(shared, name, declared)
         # Until the first view comes, the circuit has only the rules of its declared policy.
         own = offline_view(self.registration.policy, {}, shared.standalone)
@@ -62,15 +63,17 @@ class Gate:
         self.watched = shared.standalone
         # The ticket of the fast path, or None while calls must ask `decide`. `refresh` sets it.
         self.fast: Ticket | None = None
+        # The last rejection, if `decide` would repeat it. `refresh` drops it.
+        self.refusal: Refusal | None = None
         # The functions that wake the calls which wait for a decision.
         self.waiters: set[Callable[[], None]] = set()
-        self.rejections = Rejections(str(self))
+        self.rejections = Rejections(self.label)
         self.backlog, self.hangs = Backlog(), Hangs()
         self._lease: Callable[[], Lease | None] = _no_lease
         self.readiness = Readiness(shared, self.state, self.registration)
 
     def __str__(self) -> str:
-        return " / ".join(self.name.values())
+        return self.label
 
     def lease(self) -> Lease:
         """The client keeps the gate while somebody has the result."""
@@ -189,13 +192,19 @@ class Gate:
             decides = shared.standalone or (not shared.alone and shared.settings.on_unreachable != "reject")
             steady = decides and now >= state.offline_at and breaker.state == "closed"
         else:
-            settled = state.offline_at == inf and self.registration.asked_at is None and not state.hold
             admits_all = view.admit == "all" and view.limit is None and view.admitted_share(now) >= 1
-            steady = settled and admits_all and not view.only_mode
+            steady = admits_all and self.is_settled()
         self.fast = state.ticket if steady and self.watched else None
+        self.refusal = None
         self.recorder.allow_quiet(steady)
         if self.rejections.cause:
             self._note_end_of_rejections(breaker, now)
+
+    def is_settled(self) -> bool:
+        """Whether a node works, and no call waits for it, so that the view alone can decide."""
+        state = self.state
+        waits = self.registration.asked_at is not None or state.hold
+        return state.offline_at == inf and not (waits or state.view.only_mode)
 
     def _note_end_of_rejections(self, breaker: OfflineBreaker | None, now: float) -> None:
         """Tells the log if the circuit, which has rejected calls, admits all of them again."""

@@ -58,18 +58,18 @@ class Load:
         (cohort := self._young).append(None)
         return cohort
 
-    def end(self, cohort: Cohort, began: float, kind: Kind, failure: Failure | None = None) -> None:
-        """Frees the slot of a call, and remembers the duration of a success or a timeout."""
+    def end(self, cohort: Cohort, took: float, kind: Kind, failure: Failure | None = None) -> None:
+        """Frees the slot of a call, and remembers how long a success or a timeout `took`."""
         if cohort:  # Two threads can end one call at once.
             cohort.pop()
         if cohort is not SHARED_SLOT:
             self._rounding = None
         if kind == "successes":
-            took = self.success = self._shared.now() - began
+            self.success = took
             if took > self.timed_out:  # So the real timeout is longer than the guess.
                 self.timed_out = 0.0
         elif failure and (failure.error_class == TIMEOUT or failure.facts.timeout):
-            self.timed_out = self._shared.now() - began
+            self.timed_out = took
 
     def state(self, share: float, now: float) -> Json:
         """The load for a report. `share` is that of the sampling, and not the limit's."""

@@ -51,6 +51,8 @@ class Recorder:
         self._quiet: Ticket | None = None
         # The quiet successes that are not in an item yet.
         self._successes = 0
+        # The same for the rejections.
+        self._rejections = 0
         # `_room` is how many successes may be quiet before a report is due. `_share` is the
         # fraction of the successes that are sampled.
         self._room = self._share = 0.0
@@ -72,7 +74,7 @@ class Recorder:
 
     def is_idle(self) -> bool:
         """Whether a regular report would find nothing."""
-        return not (self._successes or self.streak) and self.outcomes.is_empty()
+        return not (self._successes or self._rejections or self.streak) and self.outcomes.is_empty()
 
     def allow_quiet(self, steady: bool) -> None:
         """Ends the streak, and decides whether the next successes can be quiet."""
@@ -138,6 +140,9 @@ class Recorder:
         """Moves the calls of the fast paths into an item."""
         self._end_streak()
         self.outcomes.expire(self.old_before(now))
+        if count := self._rejections:
+            self._rejections = 0
+            self._record(UNCOUNTED, "rejected", now, count=count)
         if count := self._successes:
             state, self._successes = self._state, 0
             item = self._record(state.ticket, "successes", now, count=count)
@@ -157,7 +162,10 @@ class Recorder:
         self.outcomes.period, self._window = Item(), Window()
 
     def count_rejection(self, now: float) -> None:
-        self._record(UNCOUNTED, "rejected", now)
+        if self._shared.alone:  # No report would settle it.
+            self._record(UNCOUNTED, "rejected", now)
+        else:
+            self._rejections += 1
 
     def count_slow(self, call: Running, now: float) -> None:
         self._record(call.ticket, "slow", now)

@@ -57,6 +57,17 @@ UNCOUNTED = Ticket(0, "")
 OVERDUE = Ticket(0, "")
 
 
+@dataclass(frozen=True, slots=True)
+class Refusal:
+    """The fields of a rejection by an open circuit, which later calls get before `until`."""
+
+    state: str
+    reason: str | None
+    cause: str
+    retry_at: float
+    until: float
+
+
 class Running:
     """The changing state of one call.
 
@@ -100,7 +111,7 @@ class Running:
 
     def has_passed_a_limit(self, now: float) -> bool:
         """Whether the call has become slow, has timed out, or has been counted already."""
-        return bool(self.counted) or self.was_slow or now >= min(self.slow_at, self.fail_at)
+        return now >= self.fail_at or now >= self.slow_at or self.was_slow or self.counted is not None
 
     def stalled(self, stalls: Stalls, now: float) -> float:
         return stalls.stalled(self.began, now, self.loop, self.task)

@@ -3,7 +3,8 @@
 A call that hangs would otherwise never count. `fail_at` is for code that the client cannot
 interrupt. A stall delays both times: see "Stalls" in docs/internals/mechanisms.md.
 
-A background thread runs `check_all` when the work queue says so. Needs the client's lock.
+A background thread runs `check_all` when the work queue says so. All methods but `add`
+need the client's lock.
 """
 
 from math import inf
@@ -29,17 +30,22 @@ class Timers:
         # The watched calls, as an ordered set.
         self._calls: dict[Running, None] = {}
 
-    def add(self, call: Running) -> None:
-        self._calls[call], call.timed = None, True
-        if (at := min(call.slow_at, call.fail_at)) < self.next_at:
-            self.next_at = at
-            self._shared.work_queue.check(self._key, at)
+    def add(self, call: Running, slow_at: float, fail_at: float) -> None:
+        call.slow_at, call.fail_at, call.timed = slow_at, fail_at, True
+        self._calls[call] = None
+        if fail_at < self.next_at or slow_at < self.next_at:
+            with self._shared.lock:
+                self.next_at = min(self.next_at, slow_at, fail_at)
+                self._shared.work_queue.check(self._key, self.next_at)
 
     def remove(self, call: Running) -> None:
         self._calls.pop(call, None)
 
     def check_all(self, now: float) -> None:
-        self.next_at = min([self.check(call, now) for call in list(self._calls)], default=inf)
+        # From here on, `add` takes the lock. So it schedules a call that the copy lacks.
+        self.next_at = inf
+        times = [self.check(call, now) for call in self._calls.copy()]
+        self.next_at = min([self.next_at, *times])
 
     def check(self, call: Running, now: float) -> float:
         """Counts the call if it has become slow or timed out. Returns when to check it again."""

@@ -7,22 +7,23 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext, supp
 from contextvars import ContextVar
 from math import inf
 
-from .._admission.decide import decide
+from .._admission.decide import decide, reject_again
 from .._admission.gate import Gate
 from .._admission.load import SHARED_SLOT, Cohort
 from .._admission.shared import Shared
 from .._admission.ticket import OVERDUE, Caller, Running, Ticket
 from .._base.log import log
-from .._base.loops import asyncio_loop, in_event_loop, in_task, visible_deadline
+from .._base.loops import asyncio_loop, gevent_loop, in_event_loop, in_task, visible_deadline
 from .._errors import CallTimeout, Rejected
 from .._outcome.classifier import abandoned, classify_abandoned, classify_error
 from .._outcome.failure import is_interruption, is_rejection_by
 from .._outcome.verdict import Failure, Kind, Verdict
 from .._rules import Outcome, Rules
 from .._session.runtime import Runtime
+from .limits import cancel_after, interrupt_after
 from .progress import Progress
 from .takers import goes_to_await
-from .waits import AsyncWakeup, Wakeup, cancel_after, interrupt_after
+from .waits import AsyncWakeup, Wakeup
 
 # The shares of a deadline for which a call waits.
 _VIEW_SHARE, _PERMIT_SHARE = 0.1, 0.25
@@ -99,23 +100,25 @@ class Attempt(Running):
 
     def admit_at_once(self) -> bool:
         """Returns false if the call must wait."""
-        gate = self.gate
+        gate, timeout = self.gate, self.timeout
         now = self.began = gate.shared.now()
-        self.success_mark = gate.recorder.success_mark
-        # The fast path: `gate.fast` is a cached result of the list in `decide`.
-        if (ticket := gate.fast) and now < gate.shared.stalls.trusted_until and not self.timeout:
-            self.ticket = ticket
-            if gate.state.report.load:
-                if outer_calls.get():
-                    self._join_outer_calls()
-                self._count_as_running()
-            if gate.state.view.slow:
-                self._start_timers()
-            return True
+        # `gate.fast` and `gate.refusal` are cached results of the list in `decide`.
+        is_trusted = now < gate.shared.stalls.trusted_until
+        ticket = gate.fast if is_trusted and not (timeout and now >= gate.timers.next_at) else None
         # 1. Inside a probe: the call shares that probe's permit. `decide` has the further steps.
-        if self._join_outer_calls():
-            self.cohort = self.slot_owner = None
+        is_in_probe = outer_calls.get() and self._join_outer_calls()
+        if ticket and not (timeout and is_in_probe):
+            self._start(ticket)
             return True
+        if is_in_probe:
+            self.cohort = self.slot_owner = None
+            self.success_mark = gate.recorder.success_mark
+            return True
+        if is_trusted and (refusal := gate.refusal) and now < refusal.until:
+            try:
+                raise reject_again(gate, refusal, now)
+            finally:
+                self._end_rejected()
         if not gate.watched:
             self._runtime.watch(gate)
         self._caller = caller_of(gate, min(self.timeout or inf, visible_deadline()), now)
@@ -140,10 +143,10 @@ class Attempt(Running):
             self.ticket is state.ticket or state.is_current(self.ticket)
         )
 
-    def take_over(self, circuit: object, runtime: Runtime, rules: Rules, cohort: Cohort) -> "Attempt":
-        """Completes the bare object with which the fast path of a decorator shares a slot."""
+    def take_over(self, circuit: object, runtime: Runtime, rules: Rules, cohort: Cohort | None) -> "Attempt":
+        """Completes the bare object that a decorator's fast path makes for a slot or a timer."""
         Attempt.__init__(self, circuit, runtime, self.gate, rules)
-        self.cohort, self.owns_slot = cohort, True
+        self.cohort, self.owns_slot = cohort, cohort is not None
         return self
 
     def resume(self, ticket: Ticket, began: float, success_mark: int) -> "Attempt":
@@ -175,39 +178,42 @@ class Attempt(Running):
                 inline.work(answer - gate.shared.now())
                 answer = decide(gate, self._caller, self)
         except Rejected:
-            self.ended = True
             gate.shared.log_rejections()
-            self._finish("rejected")
+            self._end_rejected()
             raise
         now = gate.shared.now()
         if not isinstance(answer, Ticket):
             return max(answer - now, 0)
         self.waited = 0 if gate.shared.alone and first else now - self.began
-        self.ticket, self.began, self.owns_slot = answer, now, answer.probe or answer is OVERDUE
-        self.success_mark = gate.recorder.success_mark
+        self.began, self.owns_slot = now, answer.probe or answer is OVERDUE
+        self._start(answer)
+        return None
+
+    def _end_rejected(self) -> None:
+        self.ended = True
+        self._finish("rejected")
+
+    def _start(self, ticket: Ticket) -> None:
+        """Begins the slot and the timers of an admitted call."""
+        gate = self.gate
+        self.ticket, self.success_mark = ticket, gate.recorder.success_mark
         if gate.state.report.load:
             self._count_as_running()
-        if self.timeout or gate.state.view.slow:
-            self._start_timers()
-        return None
+        # What can be cancelled fails by `limit`, with an exception for its caller.
+        timeout, slow = None if self._is_async else self.timeout, gate.state.view.slow
+        if timeout or slow:
+            gate.timers.add(self, self.began + (slow or inf), self.began + (timeout or inf))
 
     def _count_as_running(self) -> None:
         if self.cohort is None:
             self.cohort = self.gate.load.begin()
         if self.cohort is not SHARED_SLOT:
             self.owns_slot = True
-        if self.timeout or (self._is_async and not self.loop):
-            limit = min(self.timeout or inf, visible_deadline())
-            if limit < inf:
-                self.gate.load.timeout = limit
-
-    def _start_timers(self) -> None:
-        self.slow_at = self.began + (self.gate.state.view.slow or inf)
-        # What can be cancelled fails by `limit`, with an exception for its caller.
-        self.fail_at = self.began + (inf if self._is_async else self.timeout or inf)
-        if min(self.slow_at, self.fail_at) < inf:
-            with self.gate.shared.lock:
-                self.gate.timers.add(self)
+        limit = self.timeout or inf
+        if (self.timeout or self._is_async) and not self.loop:
+            limit = min(limit, visible_deadline())
+        if limit < inf:
+            self.gate.load.timeout = limit
 
     # While the call runs
 
@@ -215,10 +221,8 @@ class Attempt(Running):
         """Says that the current task makes the call."""
         self._is_async = True
         if loop := asyncio_loop():
-            self.loop, self.task = (
-                self.gate.shared.stalls.of_loop(loop),
-                id(sys.modules["asyncio"].current_task()),
-            )
+            self.loop = self.gate.shared.stalls.of_loop(loop)
+            self.task = id(sys.modules["asyncio"].current_task(loop))
 
     def enter(self) -> None:
         """Until `leave`, calls of the same circuit in this context share its slot or permit."""
@@ -232,11 +236,13 @@ class Attempt(Running):
 
     def limit(self, awaits: bool) -> AbstractContextManager[None]:
         """Ends its block with `CallTimeout` at the `timeout`, unless a thread runs the block."""
-        if not self.timeout:
+        if not (self.timeout and (awaits or gevent_loop())):
             return _UNLIMITED
-        left = max(self.timeout - self.duration(), 0)
-        error = CallTimeout(f"no result from the circuit {self.gate} within {self.timeout:g} s")
-        return (cancel_after if awaits else interrupt_after)(left, error)
+        left = self.began + self.timeout - self.gate.shared.now()
+        return (cancel_after if awaits else interrupt_after)(left if left > 0 else 0, self._timed_out)
+
+    def _timed_out(self) -> CallTimeout:
+        return CallTimeout(f"no result from the circuit {self.gate} within {self.timeout:g} s")
 
     def begin_block(self) -> None:
         """In the caller's block, time alone makes the call neither slow nor a failure."""
@@ -261,8 +267,7 @@ class Attempt(Running):
         with self.gate.shared.lock:
             if self.ended or self.counted:
                 return False
-            self.fail_at = self.gate.shared.now() + self._block_timeout
-            self.gate.timers.add(self)
+            self.gate.timers.add(self, self.slow_at, self.gate.shared.now() + self._block_timeout)
         return True
 
     def note_delivery(self) -> None:
@@ -279,13 +284,14 @@ class Attempt(Running):
         if self.client_error:
             self.end("successes")
         elif not self.ended:
-            self.ended = True
+            self.ended, gate = True, self.gate
+            now = gate.shared.now()
             if self.cohort is not None:
                 # After its `timeout`, it has counted as a failure.
-                self.gate.load.end(self.cohort, self.began, self.counted or "successes")
-            self.gate.succeed(self)
+                gate.load.end(self.cohort, now - self.began, self.counted or "successes")
+            gate.succeed(self)
             if self.counted == "successes":
-                self.gate.hangs.on_success(self.began, self.gate.shared.now())
+                gate.hangs.on_success(self.began, now)
             if self.rules.on_call or self._runtime.needs_caller:
                 self._finish(_OUTCOMES.get(self.counted, "ignored"))
 
@@ -352,7 +358,7 @@ class Attempt(Running):
             # These successes have not shown that the dependency works.
             shown: Kind = "ignored" if kind == "successes" and (self.client_error or self.unrun) else kind
             if self.cohort is not None:
-                self.gate.load.end(self.cohort, self.began, shown, failure)
+                self.gate.load.end(self.cohort, self.duration(), shown, failure)
             self.gate.end(self, kind, failure, self.gate.shared.random() if draw is None else draw)
             if shown == self.counted == "successes":
                 self.gate.hangs.on_success(self.began, self.gate.shared.now())

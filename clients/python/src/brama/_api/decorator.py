@@ -5,11 +5,13 @@ import re
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from functools import partial, wraps
+from math import inf
 from types import CoroutineType
 from typing import Any, Protocol
 
+from .._admission.decide import reject_again
 from .._admission.gate import Gate
-from .._base.loops import asyncio_loop, in_task
+from .._base.loops import asyncio_loop, has_own_limits, in_task
 from .._errors import Rejected
 from .._outcome.classifier import classify_error
 from .._rules import Rules
@@ -113,39 +115,44 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
         return noted(run(attempt, function, args, kwargs, awaited=True))
 
     def guarded(*args: Any, **kwargs: Any) -> Any:
-        # A call of a steady circuit gets an `Attempt` only if its slot or its end needs one.
-        # `gate.fast` is a cached result of the list in `decide`.
+        # A call of a steady circuit gets an `Attempt` only if its slot, timer or end needs one.
+        # `gate.fast` and `gate.refusal` are cached results of the list in `decide`.
         nonlocal returned
         runtime, gate, rules = circuit._runtime(), circuit._cached, circuit._rules
         shared = runtime.shared
         if (
             gate is None
             or gate.shared is not shared
-            or (ticket := gate.fast) is None
             or (began := shared.now()) >= shared.stalls.trusted_until
-            or gate.state.view.slow
-            or rules.timeout
             or rules.on_call
             or runtime.needs_caller
         ):
             return admit_and_run(args, kwargs)
-        recorder, slot_owner = gate.recorder, None
-        mark = recorder.success_mark
-        if gate.state.report.load:
-            outer = _attempt.outer_calls  # cloudpickle could not copy it as a global.
-            if outer.get():
+        outer = _attempt.outer_calls  # cloudpickle could not copy it as a global.
+        if (ticket := gate.fast) is None or gate.state.view.slow:
+            if (refusal := gate.refusal) and began < refusal.until and fallback is None and not outer.get():
+                raise reject_again(gate, refusal, began)
+            return admit_and_run(args, kwargs)
+        recorder, timeout, has_slot = gate.recorder, rules.timeout, gate.state.report.load
+        mark, fail_at = recorder.success_mark, inf
+        call = cohort = None
+        if has_slot or timeout:
+            if outer.get() or (timeout and (began >= gate.timers.next_at or has_own_limits())):
                 return admit_and_run(args, kwargs)
-            # Until `take_over`, the slot owner has only what an inner call reads.
-            slot_owner, cohort = _allocate(Attempt), gate.load.begin()
-            slot_owner.gate, slot_owner.ticket = gate, ticket
-            token = outer.set(calls := (slot_owner,))
+            # Until `take_over`, it has only what an inner call and the timers read.
+            call = _allocate(Attempt)
+            call.gate, call.ticket, call.began = gate, ticket, began
+            if timeout:
+                gate.timers.add(call, inf, fail_at := began + timeout)
+            if has_slot:
+                cohort, token = gate.load.begin(), outer.set(calls := (call,))
+                if timeout:
+                    gate.load.timeout = timeout
         try:
             result = function(*args, **kwargs)
         except BaseException as error:
-            if slot_owner:
-                slot_owner.take_over(circuit, runtime, rules, cohort).resume(ticket, began, mark).raised(
-                    error
-                )
+            if call:
+                call.take_over(circuit, runtime, rules, cohort).resume(ticket, began, mark).raised(error)
                 raise
             if not isinstance(error, Exception):  # The call can be abandoned.
                 Attempt(circuit, runtime, gate, rules).resume(ticket, began, mark).raised(error)
@@ -156,29 +163,36 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
                 Attempt(circuit, runtime, gate, rules).resume(ticket, began, mark).end(kind, failure, draw)
             raise
         finally:
-            if slot_owner:
+            if call is not None and has_slot:
                 if outer.get() is calls:
                     outer.reset(token)
                 else:  # A call has begun inside, and goes on.
-                    outer.set(outer_calls_without(slot_owner))
+                    outer.set(outer_calls_without(call))
         if is_finished := type(result) in FINISHED:
             returned, draw = object, shared.random()
             with shared.lock:
-                if began >= shared.stalls.resumed_at and recorder.count_quietly(ticket, draw):
-                    gate.hangs.on_success(began, shared.now())
-                    if slot_owner:
-                        slot_owner.ended = True
-                        gate.load.end(cohort, began, "successes")
+                now = shared.now()
+                is_late = began < shared.stalls.resumed_at or now >= fail_at
+                if not is_late and recorder.count_quietly(ticket, draw):
+                    gate.hangs.on_success(began, now)
+                    if call is not None:
+                        call.ended = True
+                        gate.timers.remove(call)
+                        if cohort is not None:
+                            gate.load.end(cohort, now - began, "successes")
                     return result
         attempt = (
-            slot_owner.take_over(circuit, runtime, rules, cohort)
-            if slot_owner
+            call.take_over(circuit, runtime, rules, cohort)
+            if call
             else Attempt(circuit, runtime, gate, rules)
         )
         attempt.resume(ticket, began, mark)
         if not is_finished:
             return noted(follow(attempt, result))
-        attempt.end("successes", None, draw)
+        if is_late:
+            attempt.succeed()
+        else:
+            attempt.end("successes", None, draw)
         return result
 
     def admit_and_run(args: Any, kwargs: Any) -> Any:

@@ -133,7 +133,9 @@ async def run_async(attempt: Attempt, start: Callable[[], Awaitable[Any]], ends:
         raise
     finally:
         attempt.leave()
-    if ends:
+    if ends and type(result) in FINISHED:
+        attempt.succeed()
+    elif ends:
         end_with_result(attempt, result)
     return result
 

@@ -1,12 +1,10 @@
-"""Waits and time limits in threads, asyncio, trio and gevent, without imports of these."""
+"""Waits in threads, asyncio, trio and gevent, without imports of these."""
 
 import sys
 import threading
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 
-from .._base.loops import asyncio_loop, gevent_loop, trio_token
-from .._errors import CallTimeout
+from .._base.loops import asyncio_loop, trio_token
 
 
 class Wakeup:
@@ -47,45 +45,3 @@ class AsyncWakeup:
             with self._library.move_on_after(max(seconds, 0)):
                 await self._event.wait()
         self._event = self._library.Event()
-
-
-@contextmanager
-def cancel_after(seconds: float, error: CallTimeout) -> Iterator[None]:
-    """Cancels what the task awaits in the block after `seconds`, and then raises `error`."""
-    if not (loop := asyncio_loop()):
-        with sys.modules["trio"].move_on_after(seconds) as scope:
-            yield
-        if scope.cancelled_caught:
-            raise error
-        return
-    asyncio = sys.modules["asyncio"]
-    task = asyncio.current_task()
-    # Python 3.10 does not count the requests to cancel a task.
-    earlier, uncancel = getattr(task, "cancelling", int)(), getattr(task, "uncancel", int)
-    expired: list[bool] = []
-    timer = loop.call_later(seconds, lambda: expired.append(task.cancel()))
-    try:
-        yield
-    except asyncio.CancelledError as cancelled:
-        if expired and expired.pop() and uncancel() <= earlier:
-            raise error from cancelled
-        raise
-    finally:
-        timer.cancel()
-        if expired:
-            uncancel()
-
-
-@contextmanager
-def interrupt_after(seconds: float, error: CallTimeout) -> Iterator[None]:
-    """With gevent, raises `error` in the block after `seconds`. Nothing can interrupt a thread."""
-    if not gevent_loop():
-        yield
-        return
-    with sys.modules["gevent"].Timeout(seconds) as timeout:
-        try:
-            yield
-        except BaseException as raised:
-            if raised is timeout:
-                raise error from raised
-            raise

@@ -1,7 +1,6 @@
 """Finds the event loop of asyncio, trio or gevent. It imports none of these libraries."""
 
 import sys
-from contextlib import suppress
 from math import inf
 from typing import Any
 
@@ -14,9 +13,11 @@ def asyncio_loop() -> Any:
 
 def trio_token() -> Any:
     """The handle of the trio that runs in this thread, or None."""
-    with suppress(KeyError, RuntimeError):
-        return sys.modules["trio"].lowlevel.current_trio_token()
-    return None
+    trio = sys.modules.get("trio")
+    try:
+        return trio and trio.lowlevel.current_trio_token()
+    except RuntimeError:
+        return None
 
 
 def gevent_loop() -> Any:
@@ -32,6 +33,12 @@ def in_task() -> bool:
 
 def in_event_loop() -> bool:
     return in_task() or bool(gevent_loop())
+
+
+def has_own_limits() -> bool:
+    """Whether trio or gevent runs this code. Only they have time limits for a plain function."""
+    modules = sys.modules
+    return ("trio" in modules or "gevent.monkey" in modules) and bool(trio_token() or gevent_loop())
 
 
 def visible_deadline() -> float:
