@@ -61,9 +61,10 @@ async function main(): Promise<void> {
     { label: "success, with a timeout", timeout: 10_000, open: false },
     { label: "success, without a timeout", timeout: false as const, open: false },
     { label: "rejection, with a fallback", timeout: 10_000, open: true },
+    { label: "success, adaptive", timeout: 10_000, open: false, policy: { adaptive: true } },
   ];
-  for (const { label, timeout, open } of cases) {
-    const ours = new CircuitBreaker(work, { client, name: label, timeout }).fallback(() => 0);
+  for (const { label, timeout, open, policy } of cases) {
+    const ours = new CircuitBreaker(work, { client, name: label, timeout, policy }).fallback(() => 0);
     const theirs = new Opossum(work, { timeout, resetTimeout: 1e9 }).fallback(() => 0);
     if (open) {
       theirs.open();

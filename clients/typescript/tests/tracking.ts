@@ -23,11 +23,12 @@ async function main(): Promise<void> {
   await Promise.all([builtIn.register(), adaptive.register()]);
   for (let round = 0; round < ROUNDS; round++) {
     await measure("call with the built-in policy", () => builtIn.call(work));
-    await measure("adaptive call, alone", () => adaptive.call(work));
+    await measure("adaptive call", () => adaptive.call(work));
+    await measure("call with the built-in policy, and a turn", () => builtIn.call(work).then(nextTurn));
+    await measure("adaptive call, and a turn", () => adaptive.call(work).then(nextTurn));
     await measure("other await, alone", work);
     let end = (): void => undefined;
     const running = adaptive.call(() => new Promise<void>((resolve) => (end = resolve)));
-    await measure("adaptive call, beside an adaptive call", () => adaptive.call(work));
     await measure("other await, beside an adaptive call", work);
     end();
     await running;

@@ -7,18 +7,47 @@
 
 import { AsyncLocalStorage } from "node:async_hooks";
 
+import { afterTurn } from "../base/time.js";
 import type { Ticket } from "./ticket.js";
 
 /** An outer call. Each circuit has one `Nesting`, so `nesting` identifies the call's circuit. */
 interface Outer {
   readonly nesting: Nesting;
   readonly ticket: Ticket;
+  /** The next call around this one. */
+  next: Outer | undefined;
 }
 
 /** The outer calls of the code that runs now, of any circuit. The innermost comes first. */
-const around = new AsyncLocalStorage<readonly Outer[]>();
+const around = new AsyncLocalStorage<Outer>();
 /** The running calls of all circuits that can share. */
 let allSharing = 0;
+let isDisableDue = false;
+
+/**
+ * An enabled storage makes each promise of the process slower. But to switch it costs more than a
+ * call, so the calls of one turn of the event loop share one switch.
+ */
+function disableAfterTurn(): void {
+  if (isDisableDue) return;
+  isDisableDue = true;
+  afterTurn(() => {
+    isDisableDue = false;
+    if (allSharing === 0) around.disable();
+  });
+}
+
+/** The outer calls that still run. It unlinks the others, or a relay of calls would keep all. */
+function runningCalls(): Outer | undefined {
+  const first = skipEnded(around.getStore());
+  for (let outer = first; outer; outer = outer.next) outer.next = skipEnded(outer.next);
+  return first;
+}
+
+function skipEnded(outer: Outer | undefined): Outer | undefined {
+  while (outer && !outer.ticket.running) outer = outer.next;
+  return outer;
+}
 
 export class Nesting {
   /** The running calls of this circuit that can share. */
@@ -27,7 +56,9 @@ export class Nesting {
   /** The innermost call of this circuit around the current code that still runs and can share. */
   get outer(): Ticket | undefined {
     if (this.sharing === 0) return undefined;
-    return around.getStore()?.find(({ nesting, ticket }) => nesting === this && ticket.running)?.ticket;
+    let outer = runningCalls();
+    while (outer && outer.nesting !== this) outer = outer.next;
+    return outer?.ticket;
   }
 
   /** Counts an admitted call that can share. Each such call needs one `begin` and one `end`. */
@@ -38,14 +69,11 @@ export class Nesting {
 
   /** Runs the function of a call that can share. All code that it starts is inside the call. */
   run<T>(ticket: Ticket, action: () => T): T {
-    const own = { nesting: this, ticket };
-    const running = around.getStore()?.filter((outer) => outer.ticket.running);
-    return around.run(running ? [own, ...running] : [own], action);
+    return around.run({ nesting: this, ticket, next: runningCalls() }, action);
   }
 
   end(): void {
     this.sharing--;
-    // An enabled storage makes each promise of the process slower.
-    if (--allSharing === 0) around.disable();
+    if (--allSharing === 0) disableAfterTurn();
   }
 }
