@@ -44,6 +44,15 @@ pub struct IncidentFilter {
 }
 
 impl IncidentFilter {
+    /// The only circuit that it selects. `None`: there can be several.
+    pub fn only_name(&self) -> Option<CircuitName> {
+        let (scope, identifier) = self.scope.as_deref().zip(self.identifier.as_deref())?;
+        Some(CircuitName {
+            scope: (!scope.is_empty()).then(|| scope.into()),
+            identifier: identifier.into(),
+        })
+    }
+
     /// Whether a circuit is one of them.
     pub fn selects(&self, name: &CircuitName) -> bool {
         let scope = name.scope.as_deref().unwrap_or_default();
@@ -101,16 +110,27 @@ impl Kind {
     }
 }
 
-/// Whether a stored event ends an incident.
-pub(crate) fn ends_incident(event: &[u8]) -> bool {
-    Kind::decode(event).is_ok_and(Kind::ends_incident)
+/// The events of circuits that are read by revision. The numbers are part of stored keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum List {
+    /// Those that are [audited](brama_core::event::Event::is_audited).
+    Changes = 0,
+    /// Those that end an incident.
+    IncidentEnds = 1,
 }
 
-/// Whether a stored event of a circuit is [audited](brama_core::event::Event::is_audited).
-pub(crate) fn is_audited(event: &[u8]) -> bool {
-    match Source::of(event) {
-        Source::Service => Kind::decode(event).is_ok_and(|kind| kind.audited),
-        source => source == Source::Operator,
+impl List {
+    pub(crate) const ALL: [Self; 2] = [Self::Changes, Self::IncidentEnds];
+
+    /// Whether a stored event of a circuit is one of them.
+    pub(crate) fn has(self, event: &[u8]) -> bool {
+        match self {
+            Self::IncidentEnds => Kind::decode(event).is_ok_and(Kind::ends_incident),
+            Self::Changes => match Source::of(event) {
+                Source::Service => Kind::decode(event).is_ok_and(|kind| kind.audited),
+                source => source == Source::Operator,
+            },
+        }
     }
 }
 
@@ -148,7 +168,24 @@ pub(crate) fn is_about_tokens(event: &v1::Event) -> bool {
     )
 }
 
+pub(crate) fn has_ended_incident(event: &v1::Event) -> bool {
+    (event.incident.as_ref()).is_some_and(|incident| incident.ended_at.is_some())
+}
+
 impl AuditQuery {
+    /// Which events of circuits it reads.
+    pub(crate) fn list(&self) -> List {
+        match self.incidents {
+            Some(_) => List::IncidentEnds,
+            None => List::Changes,
+        }
+    }
+
+    /// See [`IncidentFilter::only_name`].
+    pub(crate) fn only_name(&self) -> Option<CircuitName> {
+        self.incidents.as_ref()?.only_name()
+    }
+
     pub(crate) fn selects_cluster(&self) -> bool {
         self.rights.scopes.is_empty() && self.incidents.is_none()
     }
@@ -165,25 +202,20 @@ impl AuditQuery {
     fn selects(&self, event: &v1::Event) -> bool {
         let is_visible = match &event.name {
             Some(name) if self.incidents.is_some() => {
-                event
-                    .incident
-                    .as_ref()
-                    .is_some_and(|incident| incident.ended_at.is_some())
+                has_ended_incident(event)
                     && convert::circuit_name(Some(name)).is_ok_and(|name| self.selects_circuit(&name))
             }
             Some(name) => self.selects_scope(name.scope.as_deref()),
             None => self.selects_cluster() && (self.rights.role == Role::Admin || !is_about_tokens(event)),
         };
-        is_visible && event.revision < self.before_revision && (self.from..=self.to).contains(&time_of(event))
+        is_visible && (self.from..=self.to).contains(&time_of(event))
     }
 }
 
 impl AuditPage {
     /// Adds an event if the query selects it. Events can come in any order, and repeatedly.
     pub fn add(&mut self, query: &AuditQuery, event: v1::Event) {
-        let is_new =
-            event.revision >= self.next_before_revision && !self.events.contains_key(&event.revision);
-        if !is_new || !query.selects(&event) {
+        if !self.lacks(query, event.revision) || !query.selects(&event) {
             return;
         }
         self.bytes += event.encoded_len();
@@ -193,6 +225,30 @@ impl AuditPage {
         {
             self.begin_at(second);
         }
+    }
+
+    /// As [`AuditPage::add`], for an event as minutes have it. It is decoded only if it is needed.
+    pub(crate) fn add_stored(
+        &mut self,
+        query: &AuditQuery,
+        name: Option<&CircuitName>,
+        revision: u64,
+        event: &[u8],
+    ) {
+        let is_selected = |name: &CircuitName| query.selects_circuit(name) && query.list().has(event);
+        if self.lacks(query, revision)
+            && name.map_or(query.selects_cluster(), is_selected)
+            && let Ok(event) = v1::Event::decode(event)
+        {
+            let name = name.map(Into::into);
+            self.add(query, v1::Event { name, ..event });
+        }
+    }
+
+    /// Whether an event with this revision belongs into the page, if the query selects it.
+    fn lacks(&self, query: &AuditQuery, revision: u64) -> bool {
+        (self.next_before_revision..query.before_revision).contains(&revision)
+            && !self.events.contains_key(&revision)
     }
 
     /// Leaves the events before this revision to the next page.

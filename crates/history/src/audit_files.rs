@@ -5,6 +5,9 @@
 //!
 //! A line is the base64 of a hash and a `brama.v1.Event`. So damage costs only the lines it hits.
 
+mod blocks;
+
+use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead as _, BufReader, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
@@ -12,6 +15,7 @@ use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
 use prost::Message as _;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -19,6 +23,8 @@ use brama_core::command::ClusterId;
 use brama_core::event::Event;
 use brama_proto::v1;
 
+use self::blocks::{Blocks, lines};
+use crate::audit::{AuditPage, AuditQuery};
 use crate::recorder::stored_event;
 use crate::store::StoreError;
 use crate::time::Day;
@@ -29,6 +35,8 @@ pub(crate) struct AuditFiles {
     folder: PathBuf,
     /// Lines of another cluster have other hashes.
     seed: u64,
+    /// Of the files that were searched.
+    blocks: Mutex<BTreeMap<Day, Blocks>>,
 }
 
 /// The size of a day's file up to which this event is added. So services leave space for
@@ -46,6 +54,7 @@ impl AuditFiles {
         Self {
             folder: history.join("audit"),
             seed: cluster.0 as u64,
+            blocks: Mutex::default(),
         }
     }
 
@@ -110,16 +119,45 @@ impl AuditFiles {
 
     /// Calls `visit` with the intact events of a day.
     pub(crate) fn read(&self, day: Day, visit: &mut dyn FnMut(v1::Event)) -> Result<(), StoreError> {
-        let path = self.path(day);
-        let mut read = || -> io::Result<()> {
-            for line in BufReader::new(File::open(&path)?).split(b'\n') {
+        self.with_file(day, |file| {
+            for line in BufReader::new(file).split(b'\n') {
                 if let Some(event) = self.decode(&line?) {
                     visit(event);
                 }
             }
             Ok(())
-        };
-        match read() {
+        })
+    }
+
+    /// Adds the newest intact events of a day that a query selects.
+    pub(crate) fn search(
+        &self,
+        day: Day,
+        query: &AuditQuery,
+        page: &mut AuditPage,
+    ) -> Result<(), StoreError> {
+        self.with_file(day, |file| {
+            let selected = {
+                let mut days = self.blocks.lock();
+                let blocks = days.entry(day).or_default();
+                blocks.update(file, |line| self.decode(line))?;
+                blocks.selected(query)
+            };
+            for block in selected.iter().rev() {
+                if block.revisions.1 >= page.next_before_revision() {
+                    let bytes = block.read(file)?;
+                    let events = lines(&bytes).rev().filter_map(|line| self.decode(line));
+                    events.for_each(|event| page.add(query, event));
+                }
+            }
+            Ok(())
+        })
+    }
+
+    /// Reads the file of a day, if there is one.
+    fn with_file(&self, day: Day, read: impl FnOnce(&File) -> io::Result<()>) -> Result<(), StoreError> {
+        let path = self.path(day);
+        match File::open(&path).and_then(|file| read(&file)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
             result => result.map_err(StoreError::io("read", &path)),
         }
@@ -127,6 +165,7 @@ impl AuditFiles {
 
     /// Removes the files of all days before this one.
     pub(crate) fn remove_before(&self, oldest: Day) -> Result<(), StoreError> {
+        self.blocks.lock().retain(|day, _| *day >= oldest);
         let mut old = self.days()?.into_iter().filter(|day| *day < oldest);
         old.try_for_each(|day| {
             fs::remove_file(self.path(day)).map_err(StoreError::io("remove", self.path(day)))

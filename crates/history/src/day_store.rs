@@ -8,6 +8,8 @@
 //! | `h` number, hour, part | a circuit's minutes of an hour that has ended |
 //! | `m` group, hour, minute, part | a minute of 256 circuits, until its hour has ended |
 //! | `t` number, minute, revision | an event |
+//! | `i` list, revision, hash | events again, in the [index](crate::revision_index) |
+//! | `j` hour | the minutes that the index has. Versions before 0.14 ignore both, and add neither |
 //! | `p` part | the minute that has not ended, so that a restart does not lose it |
 //!
 //! All numbers in keys are big-endian. sled pays by the key and hardly by the byte, and stores
@@ -16,6 +18,7 @@
 //! A minute exists if it has a header, which is written last. Records of other minutes are ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use parking_lot::{Mutex, RwLock};
@@ -25,9 +28,11 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use brama_core::command::ClusterId;
 
+use crate::audit::List;
 use crate::day_index::{DayIndex, FORMAT};
 use crate::minute::{CircuitHash, CircuitRecord, MinuteRecord, encoded};
 use crate::records::{CircuitRecords, MinuteHeader};
+use crate::revision_index::{self, Additions, Entry};
 use crate::store::{Database, StoreError, Write};
 use crate::time::{Day, HOURS, hour_of};
 
@@ -46,6 +51,8 @@ pub(crate) struct DayStore {
     day: Day,
     database: Arc<dyn Database>,
     headers: RwLock<BTreeMap<u32, MinuteHeader>>,
+    /// The minutes whose events are in the index.
+    indexed: RwLock<BTreeSet<u32>>,
     /// Locked during each write.
     writer: Mutex<Writer>,
 }
@@ -93,6 +100,11 @@ impl DayStore {
                 None => is_damaged = true,
             },
         )?;
+        let mut indexed = BTreeSet::new();
+        database.range(b"j", b"k", &mut |_, value| match decode::<Vec<u32>>(value) {
+            Some(minutes) => indexed.extend(minutes),
+            None => is_damaged = true,
+        })?;
         if is_damaged {
             return Err(damaged("a list of minutes cannot be read"));
         }
@@ -100,6 +112,7 @@ impl DayStore {
             day,
             database,
             headers: RwLock::new(headers),
+            indexed: RwLock::new(indexed),
             writer: Mutex::default(),
         })
     }
@@ -132,6 +145,7 @@ impl DayStore {
         let mut writer = self.writer.lock();
         let mut writes = Vec::new();
         let mut groups: BTreeMap<u32, Vec<(u32, &[u8])>> = BTreeMap::new();
+        let mut additions = Additions::default();
         for circuit in &record.circuits {
             let number = writer.number(&*self.database, &circuit.key, &mut writes)?;
             if !circuit.cell.is_empty() {
@@ -140,10 +154,10 @@ impl DayStore {
                     .or_default()
                     .push((number, &circuit.cell));
             }
-            let events = circuit.events.iter();
-            writes.extend(
-                events.map(|(revision, event)| (event_key(number, minute, *revision), Some(event.clone()))),
-            );
+            for (revision, event) in &circuit.events {
+                writes.push((event_key(number, minute, *revision), Some(event.clone())));
+                additions.add(minute, (*revision, &circuit.key, event));
+            }
         }
         for (group, cells) in groups {
             let parts = parts(&cells, |(_, cell)| cell.len() + 8);
@@ -152,13 +166,14 @@ impl DayStore {
                 (key, Some(encoded(cells)))
             }));
         }
+        writes.extend(additions.take());
         self.append(writes)?;
         let checkpoint =
             (0..std::mem::take(&mut writer.checkpoint_parts)).map(|part| (checkpoint_key(part), None));
         self.add_headers([record.header], checkpoint)
     }
 
-    /// Writes headers, after everything that belongs to their minutes.
+    /// Writes headers, after everything that belongs to their minutes, also in the index.
     fn add_headers(
         &self,
         added: impl IntoIterator<Item = MinuteHeader>,
@@ -170,15 +185,22 @@ impl DayStore {
         for hour in hours {
             let headers = self.headers(hour).into_iter();
             let added = added.iter().filter(|header| hour_of(header.minute) == hour);
+            let minutes = self.day.hour(hour)..self.day.hour(hour) + 60;
+            let mut indexed: Vec<u32> = self.indexed.read().range(minutes).copied().collect();
+            indexed.extend(added.clone().map(|header| header.minute));
             let all: BTreeMap<u32, MinuteHeader> = headers
                 .chain(added.copied())
                 .map(|header| (header.minute, header))
                 .collect();
             let all: Vec<_> = all.into_values().collect();
+            writes.push((vec![b'j', hour], Some(encoded(&indexed))));
             writes.push((vec![b'c', hour], Some(encoded(&all))));
         }
         self.database.append(writes)?;
         self.database.flush()?;
+        self.indexed
+            .write()
+            .extend(added.iter().map(|header| header.minute));
         let added = added.into_iter().map(|header| (header.minute, header));
         self.headers.write().extend(added);
         Ok(())
@@ -303,6 +325,15 @@ impl DayStore {
         }
     }
 
+    /// The number of a circuit. `None`: it has nothing on this day.
+    pub(crate) fn number(&self, key: &str) -> Result<Option<u32>, StoreError> {
+        let (from, to) = (name_key(key), [name_key(key), vec![0]].concat());
+        let mut number = None;
+        self.database
+            .range(&from, &to, &mut |_, value| number = decode::<u32>(value))?;
+        Ok(number)
+    }
+
     /// What is stored of a circuit from the first to the last minute. `None`: nothing on this day.
     pub(crate) fn read(
         &self,
@@ -310,11 +341,9 @@ impl DayStore {
         first: u32,
         last: u32,
     ) -> Result<Option<CircuitRecords>, StoreError> {
-        let (from, to) = (name_key(key), [name_key(key), vec![0]].concat());
-        let mut number = None;
-        self.database
-            .range(&from, &to, &mut |_, value| number = decode::<u32>(value))?;
-        let Some(number) = number else { return Ok(None) };
+        let Some(number) = self.number(key)? else {
+            return Ok(None);
+        };
         let (first, last) = (first.max(self.day.first_minute()), last.min(self.day.end() - 1));
         let (first_hour, last_hour) = (hour_of(first), hour_of(last));
         let mut cells = Cells::new();
@@ -376,9 +405,75 @@ impl DayStore {
         })
     }
 
-    /// The numbers and keys of all circuits.
-    pub(crate) fn circuits(&self) -> Result<Vec<(u32, String)>, StoreError> {
-        circuits(&*self.database)
+    /// Calls `visit` with the events of a list in these minutes and before a revision, and with
+    /// some others. It returns the lowest revision that it still wants. Most events come newest
+    /// first.
+    pub(crate) fn search(
+        &self,
+        list: List,
+        minutes: RangeInclusive<u32>,
+        before: u64,
+        visit: &mut dyn FnMut(Entry<'_>) -> u64,
+    ) -> Result<(), StoreError> {
+        let revisions = {
+            let headers = self.headers.read();
+            let earlier = headers.range(..*minutes.start()).next_back();
+            let later = headers.range(minutes.end().saturating_add(1)..).next();
+            let end = later.map_or(before, |(_, header)| before.min(header.after + 1));
+            earlier.map_or(0, |(_, header)| header.last + 1)..end
+        };
+        revision_index::newest_first(&*self.database, list, revisions, &mut |_, entries| {
+            entries.iter().rev().fold(0, |_, entry| visit(*entry))
+        })?;
+        let unindexed = self.unindexed(minutes);
+        self.each_event(&unindexed, &mut |_, entry| {
+            visit(entry);
+            Ok(())
+        })
+    }
+
+    /// Adds the minutes to the index that an earlier version has written.
+    pub(crate) fn complete_index(&self) -> Result<(), StoreError> {
+        let unindexed = self.unindexed(0..=u32::MAX);
+        if unindexed.is_empty() {
+            return Ok(());
+        }
+        let mut additions = Additions::default();
+        self.each_event(&unindexed, &mut |minute, entry| {
+            additions.add(minute, entry);
+            self.append(additions.take_if_full())
+        })?;
+        self.append(additions.take())?;
+        let _writer = self.writer.lock();
+        self.add_headers(unindexed.into_values(), [])
+    }
+
+    /// Those of these minutes that are complete, and not in the index.
+    fn unindexed(&self, minutes: RangeInclusive<u32>) -> BTreeMap<u32, MinuteHeader> {
+        let mut headers = self.headers.read().clone();
+        let indexed = self.indexed.read();
+        headers.retain(|minute, _| minutes.contains(minute) && !indexed.contains(minute));
+        headers
+    }
+
+    /// Calls `visit` with each event of these minutes, and its minute. Reads all circuits.
+    fn each_event(
+        &self,
+        minutes: &BTreeMap<u32, MinuteHeader>,
+        visit: &mut dyn FnMut(u32, Entry<'_>) -> Result<(), StoreError>,
+    ) -> Result<(), StoreError> {
+        let Some((first, last)) = minutes.keys().next().zip(minutes.keys().next_back()) else {
+            return Ok(());
+        };
+        for (number, key) in circuits(&*self.database)? {
+            let records = self.with_events(&key, number, Cells::new(), *first, *last)?;
+            for (minute, revision, event) in records.events {
+                if minutes.contains_key(&minute) {
+                    visit(minute, (revision, &key, &event))?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Calls `visit` with what is stored of each circuit in an hour.
@@ -388,7 +483,7 @@ impl DayStore {
         visit: &mut dyn FnMut(CircuitRecords),
     ) -> Result<(), StoreError> {
         let mut groups: BTreeMap<u32, Vec<(u32, String)>> = BTreeMap::new();
-        for (number, key) in self.circuits()? {
+        for (number, key) in circuits(&*self.database)? {
             groups.entry(number / GROUP).or_default().push((number, key));
         }
         let (first, last) = (self.day.hour(hour), self.day.hour(hour) + 59);
@@ -411,8 +506,11 @@ impl DayStore {
         Ok(())
     }
 
-    /// The minutes whose records are not what was written.
+    /// The minutes whose records, or whose events in the index, are not what was written.
     pub(crate) fn damaged_minutes(&self) -> Result<Vec<u32>, StoreError> {
+        // In this order, because minutes are added meanwhile.
+        let indexed = self.indexed.read().clone();
+        let in_index = revision_index::hashes(&*self.database)?;
         let mut found = Vec::new();
         for hour in 0..HOURS {
             let headers = self.headers(hour);
@@ -420,9 +518,15 @@ impl DayStore {
                 continue;
             }
             let mut hashes: FxHashMap<u32, u64> = FxHashMap::default();
-            self.read_hour(hour, &mut |records| add_hashes(&records, &mut hashes))?;
+            let mut expected = FxHashMap::default();
+            self.read_hour(hour, &mut |records| {
+                add_hashes(&records, &mut hashes);
+                revision_index::add_expected_hashes(&records, &mut expected);
+            })?;
             let is_damaged = |header: &&MinuteHeader| {
-                hashes.get(&header.minute).copied().unwrap_or_default() != header.hash
+                let minute = &header.minute;
+                hashes.get(minute).copied().unwrap_or_default() != header.hash
+                    || (indexed.contains(minute) && in_index.get(minute) != expected.get(minute))
             };
             found.extend(headers.iter().filter(is_damaged).map(|header| header.minute));
         }
@@ -439,6 +543,7 @@ impl DayStore {
             store: self.clone(),
             headers: missing.map(|header| (header.minute, header)).collect(),
             hashes: FxHashMap::default(),
+            additions: Additions::default(),
         }
     }
 
@@ -491,6 +596,7 @@ pub(crate) struct MinuteCopy {
     store: Arc<DayStore>,
     headers: BTreeMap<u32, MinuteHeader>,
     hashes: FxHashMap<u32, u64>,
+    additions: Additions,
 }
 
 impl MinuteCopy {
@@ -517,15 +623,16 @@ impl MinuteCopy {
         for (hour, cells) in hours {
             store.add_packed(number, hour, cells, &mut writes)?;
         }
-        let events = records.events.into_iter();
-        writes.extend(
-            events.map(|(minute, revision, event)| (event_key(number, minute, revision), Some(event))),
-        );
+        for (minute, revision, event) in records.events {
+            self.additions.add(minute, (revision, &records.key, &event));
+            writes.push((event_key(number, minute, revision), Some(event)));
+        }
+        writes.extend(self.additions.take_if_full());
         store.append(writes)
     }
 
     /// Completes the minutes of which all records have arrived. Returns their number.
-    pub(crate) fn finish(self) -> Result<u64, StoreError> {
+    pub(crate) fn finish(mut self) -> Result<u64, StoreError> {
         let hash_of = |minute: &u32| self.hashes.get(minute).copied().unwrap_or_default();
         let complete: Vec<_> = self
             .headers
@@ -536,6 +643,7 @@ impl MinuteCopy {
         let count = complete.len() as u64;
         if count > 0 {
             let _writer = self.store.writer.lock();
+            self.store.append(self.additions.take())?;
             self.store.add_headers(complete, [])?;
         }
         Ok(count)
@@ -594,7 +702,7 @@ fn add_hashes(records: &CircuitRecords, hashes: &mut FxHashMap<u32, u64>) {
 }
 
 /// Splits a list so that each part fits into a value.
-fn parts<T>(all: &[T], bytes: impl Fn(&T) -> usize) -> Vec<&[T]> {
+pub(crate) fn parts<T>(all: &[T], bytes: impl Fn(&T) -> usize) -> Vec<&[T]> {
     let (mut parts, mut start, mut size) = (Vec::new(), 0, 0);
     for (i, item) in all.iter().enumerate() {
         let added = bytes(item);
@@ -610,11 +718,11 @@ fn parts<T>(all: &[T], bytes: impl Fn(&T) -> usize) -> Vec<&[T]> {
     parts
 }
 
-fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
+pub(crate) fn decode<'a, T: Deserialize<'a>>(bytes: &'a [u8]) -> Option<T> {
     postcard::from_bytes(bytes).ok()
 }
 
-fn damaged(what: &str) -> StoreError {
+pub(crate) fn damaged(what: &str) -> StoreError {
     StoreError::Damaged(what.to_owned())
 }
 

@@ -24,6 +24,7 @@
 //!   without an error. A damaged day is set aside, and begins anew with its intact minutes.
 //! - **An error of the system is no damage.** Nothing is removed because it cannot be read now.
 //! - **Traffic removes no change that people made**: `audit_files` keeps them beside the minutes.
+//! - **An index only repeats records.** Minutes that `revision_index` lacks are read without it.
 
 mod audit;
 mod audit_files;
@@ -36,6 +37,7 @@ mod minute;
 mod outcomes;
 mod recorder;
 mod records;
+mod revision_index;
 mod sled_store;
 mod slices;
 mod store;

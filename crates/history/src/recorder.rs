@@ -11,7 +11,7 @@ use brama_core::{CircuitName, ClusterTime};
 use brama_proto::v1;
 use prost::Message as _;
 
-use crate::audit::Source;
+use crate::audit::{AuditPage, AuditQuery, List, Source};
 use crate::minute::{CircuitMinute, CircuitRecord, MinuteRecord, circuit_key, circuit_name};
 use crate::outcomes::{Outcomes, Report};
 use crate::records::MinuteHeader;
@@ -54,6 +54,8 @@ struct Running {
     circuits: FxHashMap<CircuitName, RunningCircuit>,
     /// Events of the whole cluster.
     cluster: RunningCircuit,
+    /// For each [`List`], the revisions and the circuits of its events, in their order.
+    lists: [Vec<(u64, CircuitName)>; 2],
 }
 
 #[derive(Debug, Default)]
@@ -102,9 +104,15 @@ impl Recorder {
             };
             match circuit_name(&circuit.key) {
                 None => running.cluster = content,
-                Some(name) => drop(running.circuits.insert(name, content)),
+                Some(name) => {
+                    for event in &content.events {
+                        add_to_lists(&mut running.lists, &name, event);
+                    }
+                    running.circuits.insert(name, content);
+                }
             }
         }
+        running.lists.iter_mut().for_each(|list| list.sort_unstable());
         Some(Self {
             position: last,
             current: Current::Minute(running),
@@ -187,27 +195,12 @@ impl Recorder {
 
     /// The current minute as far as it is known, for [`Recorder::resume`].
     pub fn checkpoint(&self) -> Option<MinuteRecord> {
-        self.record_of(|_| true)
-    }
-
-    /// The current minute of the cluster, and of the circuits with audited events or with the end
-    /// of an incident.
-    pub(crate) fn audited(&self) -> Option<MinuteRecord> {
-        self.record_of(|circuit| {
-            [Source::Operator, Source::Service, Source::Recovery]
-                .iter()
-                .any(|source| circuit.stored[*source as usize] > 0)
-        })
-    }
-
-    fn record_of(&self, selects: impl Fn(&RunningCircuit) -> bool) -> Option<MinuteRecord> {
         let Current::Minute(running) = &self.current else {
             return None;
         };
         let of_circuits = running
             .circuits
             .iter()
-            .filter(|(_, content)| selects(content))
             .map(|(name, content)| content.record(circuit_key(Some(name))));
         let of_cluster = running.cluster.record(circuit_key(None));
         let circuits: Vec<_> = of_circuits
@@ -224,6 +217,22 @@ impl Recorder {
             },
             circuits,
         })
+    }
+
+    /// Adds the newest events of the current minute that a query selects. Returns which revisions
+    /// that minute covers.
+    pub(crate) fn search(&self, query: &AuditQuery, page: &mut AuditPage) -> Option<MinuteHeader> {
+        let (header, cluster) = self.current(None)?;
+        if let Current::Minute(running) = &self.current
+            && !query.cluster_only
+            && (minute_of(query.from)..=minute_of(query.to)).contains(&header.minute)
+        {
+            running.search(query, page);
+        }
+        for (revision, event) in cluster.events.iter().rev() {
+            page.add_stored(query, None, *revision, event);
+        }
+        Some(header)
     }
 
     /// The current minute of one circuit, or of the cluster, with the revisions that it covers.
@@ -258,6 +267,33 @@ impl Running {
             after,
             circuits: FxHashMap::default(),
             cluster: RunningCircuit::default(),
+            lists: Default::default(),
+        }
+    }
+
+    /// Adds the newest events of circuits that a query selects.
+    fn search(&self, query: &AuditQuery, page: &mut AuditPage) {
+        let events_of = |name: &CircuitName| {
+            self.circuits
+                .get(name)
+                .map_or(&[][..], |circuit| &circuit.events[..])
+        };
+        if let Some(name) = query.only_name() {
+            for (revision, event) in events_of(&name) {
+                page.add_stored(query, Some(&name), *revision, event);
+            }
+            return;
+        }
+        let list = &self.lists[query.list() as usize];
+        let end = list.partition_point(|(revision, _)| *revision < query.before_revision);
+        for (revision, name) in list[..end].iter().rev() {
+            if *revision < page.next_before_revision() {
+                break;
+            }
+            let events = events_of(name);
+            if let Ok(found) = events.binary_search_by_key(revision, |(revision, _)| *revision) {
+                page.add_stored(query, Some(name), *revision, &events[found].1);
+            }
         }
     }
 
@@ -283,7 +319,9 @@ impl Running {
             // Their outcome is a report, or nothing.
             EventKind::ProbeGranted | EventKind::ProbeExpired => None,
             _ => {
-                circuit.add_event(event);
+                if let Some(stored) = circuit.add_event(event) {
+                    add_to_lists(&mut self.lists, name, stored);
+                }
                 None
             }
         }
@@ -305,7 +343,8 @@ impl RunningCircuit {
         }
     }
 
-    fn add_event(&mut self, event: &Event) {
+    /// Returns the event as it is stored. `None`: it is left out.
+    fn add_event(&mut self, event: &Event) -> Option<&(u64, Vec<u8>)> {
         let bytes = stored_event(event).encode_to_vec();
         let source = Source::of(&bytes) as usize;
         let limit = if event.name.is_some() {
@@ -315,10 +354,11 @@ impl RunningCircuit {
         };
         if self.stored[source] >= limit {
             self.minute.events_left_out += 1;
-            return;
+            return None;
         }
         self.stored[source] += 1;
         self.events.push((event.revision, bytes));
+        self.events.last()
     }
 
     fn record(&self, key: String) -> CircuitRecord {
@@ -327,6 +367,16 @@ impl RunningCircuit {
             cell: self.minute.encode(),
             events: self.events.clone(),
         }
+    }
+}
+
+fn add_to_lists(
+    lists: &mut [Vec<(u64, CircuitName)>; 2],
+    name: &CircuitName,
+    (revision, event): &(u64, Vec<u8>),
+) {
+    for list in List::ALL.into_iter().filter(|list| list.has(event)) {
+        lists[list as usize].push((*revision, name.clone()));
     }
 }
 

@@ -12,7 +12,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::store::{Database, Store, StoreError, Write, days_in};
+use crate::store::{Database, Store, StoreError, Visit, Write, days_in};
 use crate::time::Day;
 
 /// A day opens in a fraction of a second.
@@ -136,11 +136,13 @@ impl Database for SledDatabase {
         })
     }
 
-    fn range(&self, from: &[u8], to: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), StoreError> {
+    fn range_while(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError> {
         guarded(|| {
             for entry in self.tree()?.range(from..to) {
                 let (key, value) = entry?;
-                visit(&key, &value);
+                if visit(&key, &value).is_break() {
+                    break;
+                }
             }
             Ok(())
         })

@@ -4,6 +4,7 @@
 
 use std::fs;
 use std::io::{self, ErrorKind};
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -26,12 +27,24 @@ pub(crate) trait Database: Send + Sync {
     /// Writes all of this, or nothing. `None` removes a key.
     fn append(&self, writes: Vec<Write>) -> Result<(), StoreError>;
 
-    /// Calls `visit` with the keys from `from` up to, but without, `to`, and their values.
-    fn range(&self, from: &[u8], to: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), StoreError>;
+    /// Calls `visit` with the keys from `from` up to, but without, `to`, and their values, until it
+    /// breaks.
+    fn range_while(&self, from: &[u8], to: &[u8], visit: &mut Visit<'_>) -> Result<(), StoreError>;
+
+    /// As [`Database::range_while`], to the end.
+    fn range(&self, from: &[u8], to: &[u8], visit: &mut dyn FnMut(&[u8], &[u8])) -> Result<(), StoreError> {
+        self.range_while(from, to, &mut |key, value| {
+            visit(key, value);
+            ControlFlow::Continue(())
+        })
+    }
 
     /// Gives everything that was written to the operating system.
     fn flush(&self) -> Result<(), StoreError>;
 }
+
+/// Gets a key and its value, and says whether it wants the next one.
+pub(crate) type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
 
 /// A key and its new value.
 pub(crate) type Write = (Vec<u8>, Option<Vec<u8>>);

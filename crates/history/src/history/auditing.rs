@@ -5,14 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
-use prost::Message as _;
-
-use brama_core::CircuitName;
 use brama_core::event::Event;
 use brama_proto::v1;
 
 use super::{History, StoredHistory};
-use crate::audit::{AuditPage, AuditQuery, ends_incident, is_audited};
+use crate::audit::{AuditPage, AuditQuery};
 use crate::day_store::DayStore;
 use crate::minute::{CircuitMinute, circuit_key, circuit_name};
 use crate::store::StoreError;
@@ -50,17 +47,16 @@ impl History {
     /// # Errors
     /// If a day cannot be read now.
     pub fn audit(&self, query: &AuditQuery, page_end: Instant) -> Result<StoredHistory, StoreError> {
-        // Before the disk: what is written meanwhile is there twice, and not missing.
-        let (position, unwritten) = {
-            let recording = self.recording.lock();
-            let mut minutes: Vec<_> = recording.pending.iter().cloned().collect();
-            minutes.extend(recording.recorder.audited().map(Arc::new));
-            (recording.recorder.position(), minutes)
-        };
         let mut audit = AuditPage::default();
-        for circuit in unwritten.iter().flat_map(|minute| &minute.circuits) {
-            for (_, event) in &circuit.events {
-                add_stored(&mut audit, query, circuit_name(&circuit.key).as_ref(), event);
+        // Before the disk: what is written meanwhile is there twice, and not missing.
+        let (position, pending, current) = {
+            let recording = self.recording.lock();
+            let current = recording.recorder.search(query, &mut audit);
+            (recording.recorder.position(), recording.pending.clone(), current)
+        };
+        for circuit in pending.iter().rev().flat_map(|minute| &minute.circuits) {
+            for (revision, event) in &circuit.events {
+                audit.add_stored(query, circuit_name(&circuit.key).as_ref(), *revision, event);
             }
         }
         let indexes = self.indexes();
@@ -68,7 +64,7 @@ impl History {
         days.extend(self.days.lock().keys());
         days.retain(|day| (Day::of(minute_of(query.from))..=Day::of(minute_of(query.to))).contains(day));
         while let Some(day) = days.pop_last() {
-            self.audit_files.read(day, &mut |event| audit.add(query, event))?;
+            self.audit_files.search(day, query, &mut audit)?;
             let index = indexes.iter().find(|(of, _)| *of == day);
             let first = index.and_then(|(_, index)| Some(index.spans.first()?.after + 1));
             if first.is_some_and(|first| first >= query.before_revision) {
@@ -88,7 +84,7 @@ impl History {
             }
         }
         Ok(StoredHistory {
-            spans: self.spans_with(unwritten.iter().map(|minute| minute.header)),
+            spans: self.spans_with(pending.iter().map(|minute| minute.header).chain(current)),
             position,
             audit,
             lost: self.lost.all(),
@@ -103,8 +99,8 @@ fn add_minutes(page: &mut AuditPage, query: &AuditQuery, store: &DayStore) -> Re
     if query.selects_cluster()
         && let Some(cluster) = store.read(&circuit_key(None), first, last)?
     {
-        for (.., event) in &cluster.events {
-            add_stored(page, query, None, event);
+        for (_, revision, event) in cluster.events.iter().rev() {
+            page.add_stored(query, None, *revision, event);
         }
         for (minute, cell) in &cluster.cells {
             if CircuitMinute::decode(cell).is_some_and(|cell| cell.events_left_out > 0) {
@@ -115,23 +111,20 @@ fn add_minutes(page: &mut AuditPage, query: &AuditQuery, store: &DayStore) -> Re
     if query.cluster_only {
         return Ok(());
     }
-    for (number, key) in store.circuits()? {
-        if let Some(name) = circuit_name(&key).filter(|name| query.selects_circuit(name)) {
-            store.events(number, first, last, &mut |_, _, event| {
-                add_stored(page, query, Some(&name), event)
-            })?;
-        }
+    if let Some(name) = query.only_name() {
+        let Some(number) = store.number(&circuit_key(Some(&name)))? else {
+            return Ok(());
+        };
+        return store.events(number, first, last, &mut |_, revision, event| {
+            page.add_stored(query, Some(&name), revision, event)
+        });
     }
-    Ok(())
-}
-
-fn add_stored(page: &mut AuditPage, query: &AuditQuery, name: Option<&CircuitName>, bytes: &[u8]) {
-    let is_wanted = match query.incidents {
-        Some(_) => ends_incident(bytes),
-        None => name.is_none() || is_audited(bytes),
-    };
-    if is_wanted && let Ok(event) = v1::Event::decode(bytes) {
-        let name = name.map(Into::into);
-        page.add(query, v1::Event { name, ..event });
-    }
+    store.search(query.list(), first..=last, query.before_revision, &mut |(
+        revision,
+        key,
+        event,
+    )| {
+        page.add_stored(query, circuit_name(key).as_ref(), revision, event);
+        page.next_before_revision()
+    })
 }

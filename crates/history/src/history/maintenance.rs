@@ -105,8 +105,8 @@ impl History {
         oldest.is_some()
     }
 
-    /// Checks a day whose content was not compared with its hashes for long. False: all are
-    /// checked.
+    /// Checks a day whose content was not compared with its hashes for long, and adds to its
+    /// index what an earlier version has written. False: all are checked.
     pub fn check_next(&self) -> bool {
         let days = self.all_days();
         let needs_check = |(_, slot): &(Day, Arc<Slot>)| {
@@ -118,7 +118,7 @@ impl History {
         };
         slot.state.lock().checked_at = Some(Instant::now());
         let checked = self.with_day(day, false, |store| match store.damaged_minutes()?.len() {
-            0 => Ok(()),
+            0 => store.complete_index(),
             minutes => Err(StoreError::Damaged(format!(
                 "{minutes} minutes are not what was written"
             ))),

@@ -13,7 +13,7 @@ use brama_proto::v1::{self, EventType as Type};
 
 use crate::cluster::{Cluster, KEEP, START, copy, name, open};
 
-fn query(cluster: &Cluster) -> AuditQuery {
+pub(crate) fn query(cluster: &Cluster) -> AuditQuery {
     AuditQuery {
         from: START,
         to: cluster.now,
@@ -26,7 +26,7 @@ fn query(cluster: &Cluster) -> AuditQuery {
 }
 
 /// The events of all pages, in their order. No page has the time for a second day.
-fn audit(node: &History, mut query: AuditQuery) -> Vec<v1::Event> {
+pub(crate) fn audit(node: &History, mut query: AuditQuery) -> Vec<v1::Event> {
     let mut events = Vec::new();
     while query.before_revision > 0 {
         let page = node.audit(&query, Instant::now()).unwrap().audit;

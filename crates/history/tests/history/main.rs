@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod audit;
+mod audit_pages;
 mod cluster;
 mod days;
 mod figures;
