@@ -159,6 +159,7 @@ impl FeatureLevel {
     ///   operator has registered then stays, as set by hand.
     /// - A circuit counts the successes that were responses with a 4xx, and they are no regular
     ///   successes.
+    /// - A bulk command for some identifiers skips the others of each scope, so it has fewer steps.
     /// - The cluster knows which service has registered a circuit. A full table gives up the
     ///   circuits that the leader has [offered](crate::command::offer::Offer).
     /// - An incident that began with a limit names an outage once its shedding does.
@@ -328,6 +329,8 @@ features! {
     has_lineage: FOURTEENTH,
     /// A bulk command removes a closed circuit with an incident only by force.
     spares_incidents: FOURTEENTH,
+    /// The steps of a bulk command skip the identifiers that its selector cannot match.
+    bulk_skips_names: FOURTEENTH,
     /// A policy can follow its deployments by default, and no deployment erases what an operator
     /// has registered.
     follows_by_default: FOURTEENTH,

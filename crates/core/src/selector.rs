@@ -76,6 +76,13 @@ impl Pattern {
         }
     }
 
+    /// A pattern that matches all texts with this start.
+    pub(crate) fn starting_with(text: &str) -> Self {
+        Self {
+            parts: vec![Name::new(text), Name::default()],
+        }
+    }
+
     /// Whether the pattern matches the whole text.
     pub fn matches(&self, text: &str) -> bool {
         let Some((first, rest)) = self.parts.split_first() else {
@@ -221,6 +228,27 @@ impl Selector {
             scope: (*scope != Pattern::exact("")).then(|| Name::new(scope.prefix())),
             identifier: Name::new(identifier.map_or("", Pattern::prefix)),
         })
+    }
+
+    /// Whether the identifier comes before or after all those that match.
+    pub(crate) fn is_outside_identifiers(&self, name: &CircuitName) -> bool {
+        let identifier = &*name.identifier;
+        (self.identifier.as_ref())
+            .is_some_and(|pattern| identifier < pattern.prefix() || pattern.is_past(identifier))
+    }
+
+    /// For a name [outside](Self::is_outside_identifiers): a later one before which none matches.
+    pub(crate) fn next_possible(&self, name: &CircuitName) -> CircuitName {
+        let prefix = self.identifier.as_ref().map_or("", Pattern::prefix);
+        let scope = match &*name.identifier < prefix {
+            true => name.scope.clone(),
+            // The lowest text after the scope.
+            false => Some([name.scope.as_deref().unwrap_or_default(), "\0"].concat().into()),
+        };
+        CircuitName {
+            scope,
+            identifier: Name::new(prefix),
+        }
     }
 
     /// Whether no name after this one matches.

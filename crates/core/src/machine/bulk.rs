@@ -11,6 +11,7 @@ use crate::event::Cause;
 use crate::limits::{MAX_BULK_COMMANDS, MAX_BULK_STEP, MAX_FIRE};
 use crate::status::mode::Mode;
 use crate::tables::bulk_queue::PendingBulk;
+use crate::tables::candidates::Walk;
 use crate::types::ids::{CircuitId, CircuitName};
 use crate::types::time::ClusterTime;
 
@@ -216,10 +217,14 @@ impl Machine {
         bulk: &'a Bulk,
         after: Option<&'a CircuitName>,
     ) -> impl Iterator<Item = (&'a CircuitName, Option<CircuitId>)> {
-        let mut registered = self.circuits.selected_names(&bulk.selector, after).peekable();
+        let walk = match self.state.feature_level.bulk_skips_names() {
+            true => Walk::Identifiers,
+            false => Walk::WholeScopes,
+        };
+        let mut registered = self.circuits.walk_names(&bulk.selector, after, walk).peekable();
         let kept = self
             .reaches_kept(bulk)
-            .then(|| self.state.kept.selected(&bulk.selector, after));
+            .then(|| self.state.kept.selected(&bulk.selector, after, walk));
         let mut kept = kept.into_iter().flatten().peekable();
         std::iter::from_fn(move || {
             let next_registered = registered.peek().map(|(name, _)| *name);

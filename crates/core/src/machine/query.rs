@@ -8,6 +8,7 @@ use crate::command::reply::Refusal;
 use crate::event::event_log::KeptEvent;
 use crate::limits::Limits;
 use crate::policy::{EffectivePolicy, GlobalOptions, Policy};
+use crate::selector::{Pattern, Selector};
 use crate::status::mode::Mode;
 use crate::status::state::StateName;
 use crate::types::ids::{CircuitId, CircuitName, PermitId};
@@ -105,8 +106,17 @@ impl Machine {
             let scope = query.scope.as_deref();
             scope.is_none_or(|scope| name.scope.as_deref().unwrap_or_default() == scope)
         };
+        let (selector, prefix) = (&query.selector, &query.identifier_prefix);
+        let names = Selector {
+            scope: (query.scope.as_deref().map(Pattern::exact)).or_else(|| selector.scope.clone()),
+            identifier: match prefix.is_empty() {
+                true => selector.identifier.clone(),
+                false => Some(Pattern::starting_with(prefix)),
+            },
+            ..Selector::default()
+        };
         self.circuits
-            .selected_names(&query.selector, query.after.as_ref())
+            .selected_names(&names, query.after.as_ref())
             .filter(|(name, _)| in_scope(name))
             .filter(|(name, _)| {
                 let rights = query.rights.as_ref();

@@ -19,6 +19,7 @@ use crate::selector::Selector;
 use crate::status::condition::Condition;
 use crate::status::mode::Mode;
 use crate::status::state::StateName;
+use crate::tables::candidates::Walk;
 use crate::tables::kept_table::KeptSettings;
 use crate::types::ids::CircuitName;
 use crate::types::metadata::Metadata;
@@ -112,7 +113,7 @@ impl Machine {
                 (sum + count as u64, found.or(Some(first)))
             });
         }
-        let mut selected = (self.state.kept.selected(selector, None))
+        let mut selected = (self.state.kept.selected(selector, None, Walk::Identifiers))
             .filter(|(name, kept)| self.selects_kept(selector, name, kept, now));
         let first = selected.next().map(|(name, _)| name);
         (first.map_or(0, |_| 1 + selected.count() as u64), first)

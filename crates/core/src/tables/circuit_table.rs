@@ -4,7 +4,7 @@
 //! [`Circuits`] are part of the replicated state and of snapshots. [`CircuitTable`] adds what a
 //! machine derives from them. Circuits change only through the methods of the table.
 
-use std::ops::{Bound, Deref};
+use std::ops::Deref;
 use std::sync::Arc;
 
 use imbl::OrdMap;
@@ -13,6 +13,7 @@ use crate::circuit::Circuit;
 use crate::circuit::circuit_counts::CircuitCounts;
 use crate::event::Event;
 use crate::selector::{Pattern, Selector};
+use crate::tables::candidates::{Walk, candidates};
 use crate::tables::circuit_map::CircuitMap;
 use crate::tables::idle_index::IdleIndex;
 use crate::tables::name_index::{NameIndex, hash};
@@ -100,12 +101,17 @@ impl Circuits {
         selector: &Selector,
         after: Option<&CircuitName>,
     ) -> impl Iterator<Item = (&CircuitName, CircuitId)> {
-        let names = self
-            .by_name
-            .range((selector.start_after(after), Bound::Unbounded));
-        names
-            .take_while(|(name, _)| !selector.is_past(name))
-            .map(|(name, id)| (name, *id))
+        self.walk_names(selector, after, Walk::Identifiers)
+    }
+
+    /// As [`Circuits::selected_names`], for a reader whose work is part of the replicated state.
+    pub(crate) fn walk_names(
+        &self,
+        selector: &Selector,
+        after: Option<&CircuitName>,
+        walk: Walk,
+    ) -> impl Iterator<Item = (&CircuitName, CircuitId)> {
+        candidates(&self.by_name, selector, after, walk).map(|(name, id)| (name, *id))
     }
 
     /// Lets an event from a snapshot share the name and the metadata of its circuit, as events do

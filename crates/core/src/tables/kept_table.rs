@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::limits::{MAX_KEPT_BYTES, MAX_KEPT_SCOPE_BYTES};
 use crate::policy::Policy;
 use crate::selector::Selector;
+use crate::tables::candidates::{Walk, candidates};
 use crate::types::ids::{CircuitName, Name};
 use crate::types::metadata::Metadata;
 use crate::types::time::ClusterTime;
@@ -120,12 +121,9 @@ impl KeptTable {
         &'a self,
         selector: &Selector,
         after: Option<&CircuitName>,
+        walk: Walk,
     ) -> impl Iterator<Item = (&'a CircuitName, &'a KeptSettings)> {
-        (self
-            .settings
-            .range((selector.start_after(after), Bound::Unbounded)))
-        .take_while(|(name, _)| !selector.is_past(name))
-        .map(|(name, settings)| (name, &**settings))
+        candidates(&self.settings, selector, after, walk).map(|(name, settings)| (name, &**settings))
     }
 
     pub(crate) fn get(&self, name: &CircuitName) -> Option<&KeptSettings> {

@@ -2,6 +2,7 @@
 
 pub(crate) mod answers_table;
 pub(crate) mod bulk_queue;
+pub(crate) mod candidates;
 pub(crate) mod circuit_map;
 pub(crate) mod circuit_table;
 pub(crate) mod cluster_state;

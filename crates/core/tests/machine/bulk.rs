@@ -78,6 +78,33 @@ fn all_circuits_change_in_short_steps_between_reports_and_across_leaders() {
 }
 
 #[test]
+fn a_command_for_one_identifier_has_one_step_from_level_14() {
+    for (level, has_one_step) in [
+        (FeatureLevel::THIRTEENTH, false),
+        (FeatureLevel::FOURTEENTH, true),
+    ] {
+        let mut driver = driver_at(level);
+        let selector = Selector {
+            identifier: Some("01234*".into()),
+            ..Selector::default()
+        };
+        let mut status = start(
+            &mut driver,
+            Bulk {
+                selector,
+                ..force_open(1)
+            },
+        );
+        assert_eq!(status.is_done, has_one_step);
+        while !status.is_done {
+            step(&mut driver);
+            status = driver.machine.bulk_status(1).unwrap();
+        }
+        assert_eq!((status.matched, status.changed), (2, 2));
+    }
+}
+
+#[test]
 fn many_circuits_are_removed_in_short_steps_and_across_leaders() {
     let mut driver = driver();
     driver.ok(crate::support::open(&shop(circuits() / 2)));

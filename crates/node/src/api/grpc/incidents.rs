@@ -100,8 +100,10 @@ fn ongoing(
     filter: &IncidentFilter,
     limit: usize,
 ) -> (Vec<v1::CircuitIncident>, u64) {
-    let mut found: Vec<_> = machine
-        .health_of_all()
+    let only = filter.only_name();
+    let all = only.is_none().then(|| machine.health_of_all());
+    let mut found: Vec<_> = (all.into_iter().flatten())
+        .chain(only.and_then(|name| machine.health(&name)))
         .filter_map(|circuit| Some((circuit.incident()?.id, circuit)))
         .filter(|(_, circuit)| {
             rights.include_scope(circuit.name().scope.as_deref()) && filter.selects(circuit.name())

@@ -90,6 +90,8 @@ impl Monitor for Api {
                     .rates(known)
                     .filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name))
                     .filter(|(name, _)| rights.include_scope(name.scope.as_deref()))
+                    // The name is at hand, and the circuit takes a search.
+                    .filter(|(name, _)| selector.matches_name(name))
                     .filter(|(name, _)| machine.health(name).is_some_and(is_wanted))
                     .collect();
                 found.sort_unstable_by(|(a, of_a), (b, of_b)| {
