@@ -1,9 +1,9 @@
 //! The fields of an event that filters can use.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
-use cel::Value;
+use cel::common::types::{CelBool, CelDouble, CelInt, CelMap, CelMapKey, CelNull, CelString, CelTimestamp};
+use cel::common::value::Val;
 
 use brama_core::circuit::StateName;
 use brama_core::command::Caller;
@@ -13,36 +13,72 @@ use brama_core::event::{
 use brama_core::report::{ReportDetails, Summary};
 use brama_core::status::condition::Condition;
 use brama_core::status::mode::Mode;
-use brama_core::{CircuitName, ClusterTime, Name, SharedMetadata};
+use brama_core::{CircuitName, ClusterTime, SharedMetadata};
 
-/// The names of the fields of `event`.
-pub(crate) const NAMES: [&str; 26] = [
-    "revision",
-    "time",
-    "scope",
-    "identifier",
-    "type",
-    "previous_state",
-    "new_state",
-    "condition",
-    "failure_count",
-    "cause",
-    "reason",
-    "metadata",
-    "generation",
-    "count",
-    "openings_in_a_row",
-    "rule",
-    "summary",
-    "classes",
-    "retry_after_ms",
-    "late",
-    "reporters",
-    "actor",
-    "origin",
-    "mode",
-    "shadow",
-    "profile",
+/// A value of CEL, which can borrow its texts from an event.
+pub(crate) type Value<'a> = Box<dyn Val + 'a>;
+
+/// The name of a field of `event`, and what reads it.
+pub(crate) type Field = (&'static str, fn(&Event) -> Value<'_>);
+
+/// The fields of `event`. Those without a value are null.
+pub(crate) const ALL: [Field; 26] = [
+    ("revision", |event| number(event.revision)),
+    ("time", |event| time(event.time)),
+    ("scope", |event| {
+        optional(event.name.as_ref().and_then(|name| name.scope.as_deref()), text)
+    }),
+    ("identifier", |event| {
+        optional(event.name.as_ref(), |name| text(&name.identifier))
+    }),
+    ("type", |event| text(event.type_name())),
+    ("previous_state", |event| optional(event.previous_state, state)),
+    ("new_state", |event| optional(event.new_state, state)),
+    ("condition", |event| {
+        optional(event.condition().map(Condition::name), text)
+    }),
+    ("failure_count", |event| number(event.failure_count.into())),
+    ("cause", |event| text(event.cause.name())),
+    ("reason", |event| optional(event.reason.as_deref(), text)),
+    ("metadata", |event| {
+        map(event.metadata.iter().map(|(key, value)| (key, text(value))))
+    }),
+    ("generation", |event| number(event.generation)),
+    ("count", |event| number(event.count)),
+    ("openings_in_a_row", |event| {
+        number(event.openings_in_a_row.into())
+    }),
+    ("rule", |event| {
+        optional(detail(event, |all| all.rule.as_deref()), rule_value)
+    }),
+    ("summary", |event| {
+        optional(detail(event, |all| all.summary.as_ref()), summary_value)
+    }),
+    ("classes", classes),
+    ("retry_after_ms", |event| {
+        optional(detail(event, |all| all.report.as_ref()?.retry_after_ms), number)
+    }),
+    ("late", |event| {
+        Box::new(CelBool::from(event.details.as_ref().is_some_and(|all| all.late)))
+    }),
+    ("reporters", |event| {
+        number(event.details.as_ref().map_or(0, |all| all.reporters).into())
+    }),
+    ("actor", |event| {
+        optional(detail(event, |all| all.caller.actor.as_deref()), text)
+    }),
+    ("origin", |event| {
+        optional(detail(event, |all| all.caller.origin.as_deref()), text)
+    }),
+    ("mode", |event| {
+        optional(detail(event, |all| all.mode.as_ref()), mode_value)
+    }),
+    ("shadow", |event| {
+        optional(detail(event, |all| all.shadow.as_ref()), shadow_value)
+    }),
+    ("profile", |event| {
+        optional(detail(event, |all| all.profile.as_deref()), text)
+    }),
 ];
 /// The only field that is true or false.
 pub(crate) const BOOLEAN: &str = "late";
@@ -77,70 +113,27 @@ pub(crate) fn names_within(field: &str) -> Option<&'static [&'static str]> {
     }
 }
 
-/// The value of `event`, with all fields of [`NAMES`]. Fields without a value are null.
-pub(crate) fn of(event: &Event) -> Value {
-    let optional = |value: Option<&str>| value.map_or(Value::Null, text);
-    let state = |state: Option<StateName>| optional(state.map(StateName::name));
-    let name = event.name.as_ref();
-    let metadata: HashMap<String, Value> = event
-        .metadata
-        .iter()
-        .map(|(key, value)| (key.to_owned(), text(value)))
-        .collect();
-    let details = event.details.as_deref();
-    let report = details.and_then(|details| details.report.as_deref());
-    let rule = details.and_then(|details| details.rule.as_deref());
-    let summary = details.and_then(|details| details.summary.as_ref());
-    let caller = details.map(|details| &details.caller);
-    let values: [Value; NAMES.len()] = [
-        number(event.revision),
-        time(event.time),
-        optional(name.and_then(|name| name.scope.as_deref())),
-        optional(name.map(|name| &*name.identifier)),
-        text(event.type_name()),
-        state(event.previous_state),
-        state(event.new_state),
-        optional(event.condition().map(Condition::name)),
-        number(event.failure_count.into()),
-        text(event.cause.name()),
-        optional(event.reason.as_deref()),
-        metadata.into(),
-        number(event.generation),
-        number(event.count),
-        number(event.openings_in_a_row.into()),
-        rule.map_or(Value::Null, rule_value),
-        summary.map_or(Value::Null, summary_value),
-        classes(report.map_or(&[][..], |report| report.classes.as_slice())),
-        report
-            .and_then(|report| report.retry_after_ms)
-            .map_or(Value::Null, number),
-        Value::Bool(details.is_some_and(|details| details.late)),
-        number(details.map_or(0, |details| details.reporters).into()),
-        optional(caller.and_then(|caller| caller.actor.as_deref())),
-        optional(caller.and_then(|caller| caller.origin.as_deref())),
-        details
-            .and_then(|details| details.mode.as_ref())
-            .map_or(Value::Null, mode_value),
-        details
-            .and_then(|details| details.shadow.as_ref())
-            .map_or(Value::Null, shadow_value),
-        optional(details.and_then(|details| details.profile.as_deref())),
-    ];
-    NAMES.into_iter().zip(values).collect::<HashMap<_, _>>().into()
+/// The value of `event`, with only these fields.
+pub(crate) fn of<'a>(event: &'a Event, fields: &[Field]) -> Value<'a> {
+    map(fields.iter().map(|(name, read)| (*name, read(event))))
 }
 
-fn rule_value(rule: &DecidingRule) -> Value {
-    let values: [Value; RULE.len()] = [
+fn detail<'a, T>(event: &'a Event, read: impl FnOnce(&'a EventDetails) -> Option<T>) -> Option<T> {
+    event.details.as_deref().and_then(read)
+}
+
+fn rule_value(rule: &DecidingRule) -> Value<'_> {
+    let values: [Value<'_>; RULE.len()] = [
         text(rule.kind.name()),
-        rule.class.as_deref().map_or(Value::Null, text),
-        Value::Float(rule.figure),
-        Value::Float(rule.threshold),
+        optional(rule.class.as_deref(), text),
+        Box::new(CelDouble::from(rule.figure)),
+        Box::new(CelDouble::from(rule.threshold)),
         number(rule.calls),
     ];
-    RULE.into_iter().zip(values).collect::<HashMap<_, _>>().into()
+    map(RULE.into_iter().zip(values))
 }
 
-fn summary_value(summary: &Summary) -> Value {
+fn summary_value(summary: &Summary) -> Value<'_> {
     let counts = [
         summary.failures,
         summary.successes,
@@ -152,30 +145,30 @@ fn summary_value(summary: &Summary) -> Value {
         summary.rejected,
         summary.slow,
     ];
-    let fields = SUMMARY.into_iter().zip(counts.map(number));
-    fields.collect::<HashMap<_, _>>().into()
+    map(SUMMARY.into_iter().zip(counts.map(number)))
 }
 
-fn mode_value(change: &ModeChange) -> Value {
-    let values: [Value; MODE.len()] = [
+fn mode_value(change: &ModeChange) -> Value<'_> {
+    let values: [Value<'_>; MODE.len()] = [
         text(change.previous.name()),
         text(change.mode.name()),
-        change.ends_at.map_or(Value::Null, time),
+        optional(change.ends_at, time),
     ];
-    MODE.into_iter().zip(values).collect::<HashMap<_, _>>().into()
+    map(MODE.into_iter().zip(values))
 }
 
-fn shadow_value(states: &ShadowStates) -> Value {
-    let states = [states.previous_state, states.new_state].map(|state| text(state.name()));
-    SHADOW.into_iter().zip(states).collect::<HashMap<_, _>>().into()
+fn shadow_value(states: &ShadowStates) -> Value<'_> {
+    map(SHADOW
+        .into_iter()
+        .zip([states.previous_state, states.new_state].map(state)))
 }
 
-fn classes(classes: &[(Name, u64)]) -> Value {
-    let classes = classes.iter();
-    classes
-        .map(|(class, failures)| (class.to_string(), number(*failures)))
-        .collect::<HashMap<_, _>>()
-        .into()
+fn classes(event: &Event) -> Value<'_> {
+    let classes = detail(event, |all| Some(&all.report.as_ref()?.classes));
+    map(classes
+        .into_iter()
+        .flatten()
+        .map(|(class, failures)| (&**class, number(*failures))))
 }
 
 /// An event with a value in every field.
@@ -243,16 +236,33 @@ pub(crate) fn sample() -> Event {
     }
 }
 
-fn text(text: &str) -> Value {
-    Value::String(Arc::new(text.to_owned()))
+fn map<'a>(entries: impl Iterator<Item = (&'a str, Value<'a>)>) -> Value<'a> {
+    let entries = entries.map(|(key, value)| (CelMapKey::from(key), value));
+    Box::new(CelMap::from(entries.collect::<HashMap<_, _>>()))
 }
 
-fn number(number: u64) -> Value {
-    Value::Int(i64::try_from(number).unwrap_or(i64::MAX))
+fn optional<'a, T>(value: Option<T>, convert: impl FnOnce(T) -> Value<'a>) -> Value<'a> {
+    match value {
+        Some(value) => convert(value),
+        None => Box::new(CelNull),
+    }
 }
 
-fn time(time: ClusterTime) -> Value {
+fn text(text: &str) -> Value<'_> {
+    Box::new(CelString::from(text))
+}
+
+fn state<'a>(state: StateName) -> Value<'a> {
+    text(state.name())
+}
+
+fn number<'a>(number: u64) -> Value<'a> {
+    Box::new(CelInt::from(i64::try_from(number).unwrap_or(i64::MAX)))
+}
+
+fn time<'a>(time: ClusterTime) -> Value<'a> {
     let micros = i64::try_from(time.as_micros()).unwrap_or(i64::MAX);
-    chrono::DateTime::from_timestamp_micros(micros)
-        .map_or(Value::Null, |time| Value::Timestamp(time.fixed_offset()))
+    optional(chrono::DateTime::from_timestamp_micros(micros), |time| {
+        Box::new(CelTimestamp::from(time.fixed_offset()))
+    })
 }

@@ -12,14 +12,20 @@ mod tests;
 mod validate;
 
 use std::collections::HashMap;
+use std::fmt;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
+use cel::common::value::CowVal;
+use cel::context::VariableResolver;
 use cel::extractors::This;
 use cel::{Context, Env, ExecutionError, Program, Value};
 use regex_lite::Regex;
 
 use brama_core::event::Event;
+
+use self::fields::Field;
+use self::validate::Needs;
 
 /// The longest filter in bytes.
 pub const MAX_FILTER_BYTES: usize = 1024;
@@ -35,11 +41,27 @@ const ATTEMPTS: usize = 3;
 static ENV: LazyLock<Arc<Env>> = LazyLock::new(|| Arc::new(Env::stdlib().with_optional_support(false)));
 
 /// A valid filter with a limited run time.
-#[derive(Debug)]
 pub struct Filter {
     program: Program,
-    /// The compiled patterns of `matches`, by their text.
-    patterns: Arc<HashMap<String, Regex>>,
+    /// The functions.
+    context: Context<'static, 'static>,
+    /// Only these are built: all fields of an event cost far more than a usual expression.
+    fields: Vec<Field>,
+}
+
+impl fmt::Debug for Filter {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Filter").field(&self.program).finish()
+    }
+}
+
+/// The variable `event`.
+struct EventVariable<'a>(fields::Value<'a>);
+
+impl VariableResolver for EventVariable<'_> {
+    fn resolve<'b>(&'b self, variable: &str) -> Option<CowVal<'b, 'b>> {
+        (variable == "event").then(|| CowVal::Borrowed(&*self.0))
+    }
 }
 
 /// The filter took too long for one event.
@@ -67,8 +89,12 @@ impl Filter {
         let program = ENV
             .compile(source)
             .map_err(|error| format!("is no CEL expression: {error}"))?;
-        let patterns = Arc::new(validate::expression(program.expression())?);
-        let filter = Self { program, patterns };
+        let Needs { patterns, fields } = validate::expression(program.expression())?;
+        let filter = Self {
+            program,
+            context: functions(patterns)?,
+            fields,
+        };
         // A filter with a type error would never match. So it runs once with a sample event.
         match filter.run(&fields::sample()) {
             Err(
@@ -110,19 +136,22 @@ impl Filter {
     }
 
     fn run(&self, event: &Event) -> Result<Value, ExecutionError> {
-        let mut context = Context::with_env(ENV.clone());
-        context.add_variable_from_value("event", fields::of(event));
-        if !self.patterns.is_empty() {
-            let patterns = self.patterns.clone();
-            let matches =
-                move |This(text): This<Arc<String>>, pattern: Arc<String>| match patterns.get(&*pattern) {
-                    Some(pattern) if text.len() <= MAX_MATCHED_BYTES => Ok(pattern.is_match(&text)),
-                    _ => Err(ExecutionError::function_error("matches", "the text is too long")),
-                };
-            context
-                .add_function("matches", matches)
-                .map_err(|error| ExecutionError::InternalError(error.to_string()))?;
-        }
+        let variable = EventVariable(fields::of(event, &self.fields));
+        let functions: &Context<'_, '_> = &self.context;
+        let mut context = functions.new_inner_scope();
+        context.set_variable_resolver(&variable);
         self.program.execute(&context)
     }
+}
+
+/// The functions of CEL, and a `matches` with these patterns.
+fn functions(patterns: HashMap<String, Regex>) -> Result<Context<'static, 'static>, String> {
+    let matches = move |This(text): This<Arc<String>>, pattern: Arc<String>| match patterns.get(&*pattern) {
+        Some(pattern) if text.len() <= MAX_MATCHED_BYTES => Ok(pattern.is_match(&text)),
+        _ => Err(ExecutionError::function_error("matches", "the text is too long")),
+    };
+    let mut context = Context::with_env(ENV.clone());
+    let added = context.add_function("matches", matches);
+    added.map_err(|error| format!("cannot be evaluated: {error}"))?;
+    Ok(context)
 }

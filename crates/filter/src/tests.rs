@@ -2,7 +2,6 @@
 //! fast.
 
 use std::panic::catch_unwind;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use brama_core::event::{Event, EventKind};
@@ -75,6 +74,41 @@ fn filters_can_use_every_field_of_an_event() {
     ] {
         assert!(!passes(source, &sample()), "{source}");
     }
+}
+
+#[test]
+fn a_filter_without_the_name_of_a_field_sees_all_fields() {
+    for source in [
+        "size(event) == 26 && event.count == 1",
+        "'profile' in event && !('permit' in event)",
+        "event[event.reason] == 'reason' && event[event.actor] == 'actor'",
+        "event['iden' + 'tifier'] == 'identifier'",
+        "['scope', 'origin'].all(key, event[key] == key)",
+        "[event].all(each, each.generation == 2)",
+        "(event.late ? {} : event).scope == 'scope'",
+    ] {
+        assert!(passes(source, &sample()), "{source}");
+    }
+}
+
+#[test]
+fn a_filter_builds_only_the_fields_that_it_names() {
+    let event = sample();
+    let allocations = |source: &str| {
+        let filter = Filter::compile(source).unwrap();
+        allocation_counter::measure(|| assert!(filter.passes(&event).unwrap(), "{source}")).count_total
+    };
+    for (source, most) in [
+        ("event.reason == 'reason'", 10),
+        ("event['reason'] == 'reason' && has(event.scope)", 12),
+        ("event.metadata.team == 'pay'", 14),
+        ("event.reason.matches('^re.*n$')", 25),
+    ] {
+        // A run that the system interrupts is repeated.
+        let least = (0..3).map(|_| allocations(source)).min().unwrap();
+        assert!(least <= most, "{source}: {least}");
+    }
+    assert!(allocations("size(event) > 0") > 50);
 }
 
 #[test]
@@ -316,7 +350,7 @@ fn a_filter_that_exceeds_its_run_time_is_an_error() {
     let source = format!("[{numbers}].all(x, [{numbers}].all(y, x + y >= 0))");
     let unchecked = Filter {
         program: crate::ENV.compile(&source).unwrap(),
-        patterns: Arc::default(),
+        ..Filter::compile("true").unwrap()
     };
     let slow = unchecked.passes(&sample()).unwrap_err();
     assert!(slow.took > MAX_RUN_TIME, "{slow}");

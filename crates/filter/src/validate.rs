@@ -14,7 +14,7 @@ use regex_lite::Regex;
 
 use brama_core::limits::{MAX_CLASSES, MAX_METADATA_ENTRIES};
 
-use crate::fields;
+use crate::fields::{self, Field};
 
 /// The highest total cost of a filter.
 const MAX_COST: usize = 3000;
@@ -101,23 +101,39 @@ pub(crate) fn nesting(source: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Validates an expression. Returns the compiled patterns of its `matches` calls.
+/// What a valid expression needs to run.
+pub(crate) struct Needs {
+    /// The compiled patterns of its `matches` calls, by their text.
+    pub(crate) patterns: HashMap<String, Regex>,
+    /// The fields of `event` on which its result can depend.
+    pub(crate) fields: Vec<Field>,
+}
+
+/// Validates an expression.
 ///
 /// # Errors
 /// The problem, as the continuation of "filter ".
-pub(crate) fn expression(expression: &IdedExpr) -> Result<HashMap<String, Regex>, String> {
+pub(crate) fn expression(expression: &IdedExpr) -> Result<Needs, String> {
     let mut validator = Validator {
         nodes: 0,
         cost: 0,
         variables: Vec::new(),
         in_macro: false,
         patterns: HashMap::new(),
+        named_fields: Vec::new(),
+        uses_of_event: 0,
     };
     validator.visit(expression)?;
     if !is_predicate(&expression.expr) {
         return Err("must be true or false, such as a comparison".to_owned());
     }
-    Ok(validator.patterns)
+    // Without the name of a field, as in `size(event)` or `event[key]`, it can read each one.
+    let reads_all = validator.uses_of_event > validator.named_fields.len();
+    let is_read = |(name, _): &Field| reads_all || validator.named_fields.contains(name);
+    Ok(Needs {
+        fields: fields::ALL.into_iter().filter(is_read).collect(),
+        patterns: validator.patterns,
+    })
 }
 
 /// Whether an expression can only return a boolean.
@@ -145,6 +161,10 @@ struct Validator {
     variables: Vec<String>,
     in_macro: bool,
     patterns: HashMap<String, Regex>,
+    /// The field of each `event.name` and `event['name']`.
+    named_fields: Vec<&'static str>,
+    /// How often `event` occurs, with or without a field.
+    uses_of_event: usize,
 }
 
 impl Validator {
@@ -156,7 +176,11 @@ impl Validator {
         }
         match &expression.expr {
             Expr::Unspecified | Expr::Literal(_) => Ok(()),
-            Expr::Ident(name) if name == "event" || self.variables.contains(name) => Ok(()),
+            Expr::Ident(name) if name == "event" => {
+                self.uses_of_event += 1;
+                Ok(())
+            }
+            Expr::Ident(name) if self.variables.contains(name) => Ok(()),
             Expr::Ident(name) => Err(format!("names `{name}`, but there is only `event`")),
             Expr::Select(select) => self.select(select),
             Expr::List(list) => list.elements.iter().try_for_each(|element| self.visit(element)),
@@ -186,7 +210,7 @@ impl Validator {
 
     fn select(&mut self, select: &SelectExpr) -> Result<(), String> {
         if is_event(&select.operand) {
-            check_field(&select.field)?;
+            self.named_fields.push(check_field(&select.field)?);
         } else if let Expr::Select(outer) = &select.operand.expr
             && is_event(&outer.operand)
         {
@@ -209,7 +233,7 @@ impl Validator {
             (operators::IN, [element, _]) => check_compared(std::slice::from_ref(element))?,
             (operators::INDEX, [map, key]) if is_event(map) => {
                 if let Some(field) = literal(key) {
-                    check_field(field)?;
+                    self.named_fields.push(check_field(field)?);
                 }
             }
             _ => {}
@@ -282,13 +306,10 @@ fn literal(expression: &IdedExpr) -> Option<&str> {
     }
 }
 
-fn check_field(name: &str) -> Result<(), String> {
-    if fields::NAMES.contains(&name) {
-        Ok(())
-    } else {
-        let all = fields::NAMES.join(", ");
-        Err(format!("names `event.{name}`, but an event has only {all}"))
-    }
+fn check_field(name: &str) -> Result<&'static str, String> {
+    let names = fields::ALL.map(|(name, _)| name);
+    let found = names.into_iter().find(|known| *known == name);
+    found.ok_or_else(|| format!("names `event.{name}`, but an event has only {}", names.join(", ")))
 }
 
 /// Checks that no message is compared, except with null: `event.rule == "failure_rate"` would never
