@@ -9,7 +9,7 @@ pub(crate) mod policy_notes;
 pub(crate) mod replicas;
 
 use std::collections::HashMap;
-use std::io::Write;
+use std::io::{BufWriter, Write};
 
 use brama_proto::{convert, v1};
 
@@ -102,7 +102,7 @@ pub(crate) fn print_table<const N: usize>(
 /// line for each circuit, whose columns keep their places for scripts.
 #[derive(Default)]
 pub(crate) struct CircuitTable {
-    rows: Vec<[String; 9]>,
+    rows: format::LongTable<9>,
     terminal_rows: Vec<Cells>,
     /// Without any, the column is left out.
     traffic: HashMap<v1::CircuitName, v1::CircuitTraffic>,
@@ -137,11 +137,11 @@ impl CircuitTable {
             return self.terminal_rows.extend(rows.map(|row| row.cells(now)));
         }
         self.has_modes |= circuits.iter().any(|circuit| circuit.mode.is_some());
-        self.rows.extend(circuits.iter().map(|circuit| {
+        for circuit in circuits {
             let name = circuit.name.clone().unwrap_or_default();
             let scope = name.scope.as_deref().map(unicode::escape_name);
             let mode = circuit.mode.as_ref();
-            [
+            self.rows.push(&[
                 scope.map_or_else(|| "-".to_owned(), Into::into),
                 unicode::escape_name(&name.identifier).into_owned(),
                 match format::is_stopped(circuit) {
@@ -161,8 +161,8 @@ impl CircuitTable {
                 },
                 mode.map_or_else(|| "-".to_owned(), |mode| format::mode_origin(mode, now)),
                 convert::condition_of(circuit).name().to_owned(),
-            ]
-        }));
+            ]);
+        }
     }
 
     pub(crate) fn print(self) -> CommandResult {
@@ -188,21 +188,14 @@ impl CircuitTable {
             "MODE" => self.has_modes,
             _ => true,
         };
-        let mut table = format::table(columns.into_iter().filter(|column| is_shown(column)));
-        for row in &self.rows {
-            table.add_row(
-                columns
-                    .iter()
-                    .zip(row)
-                    .filter(|(column, _)| is_shown(column))
-                    .map(|(_, cell)| cell),
-            );
-        }
-        let mut out = std::io::stdout().lock();
-        for line in format::table_lines(&table) {
+        let mut out = BufWriter::new(std::io::stdout().lock());
+        for line in self
+            .rows
+            .lines(columns.map(|column| is_shown(column).then_some(column)))
+        {
             writeln!(out, "{line}")?;
         }
-        Ok(())
+        Ok(out.flush()?)
     }
 }
 

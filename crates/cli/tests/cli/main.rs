@@ -17,6 +17,8 @@ mod endpoints;
 mod flood;
 mod golden;
 mod history_repair;
+#[cfg(target_os = "linux")]
+mod long_lists;
 mod monitor;
 mod names;
 mod odd_names;

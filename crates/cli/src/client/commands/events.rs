@@ -11,6 +11,7 @@ use brama_proto::rpc::Idempotency;
 use brama_proto::v1::events_client::EventsClient;
 use brama_proto::{VOCABULARY, v1};
 use clap::Args;
+use prost::Message as _;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Request, Streaming};
 
@@ -169,7 +170,7 @@ pub(crate) async fn watch(args: Watch) -> CommandResult {
         printer.circuits(&circuits, &synced)?;
         if args.snapshot_only {
             return match &args.select {
-                Some(selector) if circuits.is_empty() => Err(no_match(selector)),
+                Some(selector) if circuits.0.is_empty() => Err(no_match(selector)),
                 _ => Ok(()),
             };
         }
@@ -256,13 +257,32 @@ async fn next_message<M>(stream: &mut Streaming<M>) -> Result<Option<M>, Command
     }
 }
 
+/// The circuits of a watch. None is printed before all have arrived, because a lost connection
+/// begins anew. Until then they stay encoded, which takes a fraction of the memory.
+#[derive(Default)]
+struct Circuits(Vec<Vec<u8>>);
+
+impl Circuits {
+    fn add(&mut self, part: &v1::WatchSnapshot) {
+        self.0
+            .extend(part.circuits.iter().map(v1::Circuit::encode_to_vec));
+    }
+
+    fn iter(&self) -> impl Iterator<Item = Result<v1::Circuit, CommandError>> {
+        let internal = |error| CommandError::new(ExitCode::General, format!("internal error: {error}"));
+        self.0
+            .iter()
+            .map(move |bytes| v1::Circuit::decode(&bytes[..]).map_err(internal))
+    }
+}
+
 /// Reads all circuits, and the message after the last one. Starts again if the connection is lost.
 /// `reconnect`: see [`Connection::open_stream`].
 async fn read_circuits(
     connection: &Connection,
     request: &v1::WatchRequest,
     mut reconnect: bool,
-) -> Result<(Vec<v1::Circuit>, v1::WatchResponse), CommandError> {
+) -> Result<(Circuits, v1::WatchResponse), CommandError> {
     for _ in 0..MAX_SNAPSHOT_ATTEMPTS {
         let open = async |channel| {
             EventsClient::new(channel)
@@ -272,11 +292,11 @@ async fn read_circuits(
         };
         let (first, mut stream) = connection.open_stream(reconnect, open).await?;
         reconnect = true;
-        let mut circuits = Vec::new();
+        let mut circuits = Circuits::default();
         let mut message = Some(first);
         while let Some(next) = message {
             match next.message {
-                Some(Watched::Snapshot(part)) => circuits.extend(part.circuits),
+                Some(Watched::Snapshot(part)) => circuits.add(&part),
                 Some(Watched::Synced(_)) => return Ok((circuits, next)),
                 _ => {}
             }
@@ -301,16 +321,17 @@ struct Printer {
 }
 
 impl Printer {
-    fn circuits(&self, circuits: &[v1::Circuit], synced: &v1::WatchResponse) -> CommandResult {
+    fn circuits(&self, circuits: &Circuits, synced: &v1::WatchResponse) -> CommandResult {
         let cluster_time = match &synced.message {
             Some(Watched::Synced(synced)) => synced.time.as_ref(),
             _ => None,
         };
         let now = cluster_time.map_or_else(SystemTime::now, format::system_time);
-        for circuit in circuits {
+        for circuit in circuits.iter() {
+            let circuit = circuit?;
             if self.json {
                 let part = v1::WatchSnapshot {
-                    circuits: vec![circuit.clone()],
+                    circuits: vec![circuit],
                 };
                 let message = v1::WatchResponse {
                     cursor: String::new(),
@@ -324,7 +345,7 @@ impl Printer {
                     .map(format::event_time)
                     .unwrap_or_default();
                 let name = format::pad(&format::circuit_name(circuit.name.as_ref()), 24);
-                let state = format::circuit_state(circuit, now);
+                let state = format::circuit_state(&circuit, now);
                 writeln!(std::io::stdout(), "{time}  {name}  {state}")?;
             }
         }
@@ -332,7 +353,7 @@ impl Printer {
             return print_json(synced);
         }
         if self.events_follow {
-            let circuits = format::count(circuits.len() as u64, "circuit");
+            let circuits = format::count(circuits.0.len() as u64, "circuit");
             writeln!(std::io::stdout(), "-- {circuits}; new events:")?;
         }
         Ok(())

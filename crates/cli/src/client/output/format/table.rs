@@ -1,5 +1,7 @@
 //! Aligns texts in columns.
 
+use std::iter;
+
 use comfy_table::presets::NOTHING;
 use comfy_table::{ContentArrangement, Table};
 use unicode_width::UnicodeWidthStr as _;
@@ -26,4 +28,69 @@ pub(crate) fn table_lines(table: &Table) -> impl Iterator<Item = String> {
     table
         .lines()
         .map(move |line| line.get(indentation..).unwrap_or_default().trim_end().to_owned())
+}
+
+/// Rows that are too many for a [`Table`], which takes kilobytes for each. They are not wrapped.
+#[derive(Default)]
+pub(crate) struct LongTable<const N: usize> {
+    /// All cells, one after the other.
+    text: String,
+    /// For each row, the bytes of its cells.
+    lengths: Vec<[usize; N]>,
+}
+
+impl<const N: usize> LongTable<N> {
+    pub(crate) fn push(&mut self, row: &[String; N]) {
+        self.text.extend(row.iter().map(String::as_str));
+        self.lengths.push(row.each_ref().map(String::len));
+    }
+
+    fn rows(&self) -> impl Iterator<Item = [&str; N]> {
+        let mut rest = self.text.as_str();
+        self.lengths.iter().map(move |lengths| {
+            lengths.map(|length| {
+                let cell;
+                (cell, rest) = rest.split_at(length);
+                cell
+            })
+        })
+    }
+
+    /// The lines, as [`table_lines`] has them in a pipe. A column without a name is left out.
+    pub(crate) fn lines<'a>(&'a self, header: [Option<&'a str>; N]) -> impl Iterator<Item = String> {
+        let rows = move || iter::once(header.map(Option::unwrap_or_default)).chain(self.rows());
+        let widths = rows().fold([0; N], |widths: [usize; N], row| {
+            std::array::from_fn(|column| widths[column].max(row[column].width()))
+        });
+        rows().map(move |row| {
+            let shown = (0..N).filter(|column| header[*column].is_some());
+            let mut line: String = shown.map(|column| pad(row[column], widths[column] + 2)).collect();
+            line.truncate(line.trim_end().len());
+            line
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_table_looks_like_any_other() {
+        let rows = [
+            ["支付服务", "hidden", "open for 3s", "down"],
+            ["", "", " e\u{301}", ""],
+            ["a", "hidden too", "-", "healthy"],
+        ];
+        let (mut long, mut usual) = (LongTable::default(), table(["NAME", "STATE", "IS"]));
+        usual.force_no_tty();
+        for row in rows {
+            long.push(&row.map(str::to_owned));
+            usual.add_row([row[0], row[2], row[3]]);
+        }
+        let lines: Vec<_> = long
+            .lines([Some("NAME"), None, Some("STATE"), Some("IS")])
+            .collect();
+        assert_eq!(lines, table_lines(&usual).collect::<Vec<_>>());
+    }
 }
