@@ -147,6 +147,8 @@ impl Shared {
             ("two-named", small(&[named(greedy(20, 2)), named(export(greedy(20, 2)))])),
             ("large", large(polite(4, 50))),
             ("large-spike", Self { spike: 2.0, ..large(polite(4, 10)) }),
+            ("morning", Self { rate: 4.0, spike: 50.0, ..large(polite(4, 10)) }),
+            ("rare-users", Self { replicas: 1, rate: 0.3, ..small(&[greedy(40, 2)]) }),
             ("one-service", small(&[Job { service: CHECKOUT, ..greedy(200, 1) }])),
             ("one-slower", small(&[Job { service: CHECKOUT, pause: 0.1, ..greedy(200, 1) }])),
             ("small", Self { replicas: 4, rate: 6.0, capacity: 15.0, ..small(&[Job { pause: 0.1, ..greedy(34, 1) }]) }),

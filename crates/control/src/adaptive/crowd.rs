@@ -17,6 +17,8 @@ use crate::tuning::OUTLIER;
 
 /// A service surges from this multiple of its usual rate on. A busy hour is no surge.
 const SURGE_FACTOR: f64 = 3.0;
+/// A surging service leaves the others at most this multiple of their usual rate.
+const OTHERS_GROWTH: f64 = 2.0;
 /// The fewest calls a second of a greedy client. Lower rates differ much by chance.
 const MIN_GREEDY_RATE: f64 = 5.0;
 /// The fewest greedy clients that are a crowd although they are not most of the clients.
@@ -50,8 +52,11 @@ pub(super) struct Crowd<'a> {
     pub(super) services: Vec<&'a str>,
     /// In ascending order.
     pub(super) spared: Vec<u128>,
-    /// Their part of the usual calls. 0: they are greedy, or it is not known.
+    /// The part of the limit that the usual calls leave to them. 0: they are greedy, or nothing is
+    /// known to be usual.
     pub(super) usual_part: f64,
+    /// Whether they have not yielded so far.
+    pub(super) is_new: bool,
 }
 
 /// What the search for a crowd reads.
@@ -125,6 +130,7 @@ impl<'a> Search<'a, '_> {
             services: greedy.map(|(name, _)| name).collect(),
             spared: Vec::new(),
             usual_part: 0.0,
+            is_new: self.last.is_none(),
         };
         // A greedy client seems quiet while its calls pass, so only its rejections count as proof.
         let is_quiet = |caller: &&Caller| {
@@ -152,11 +158,17 @@ impl<'a> Search<'a, '_> {
         let surges = 2.0 * asked > of_all && usual.is_some_and(|usual| asked > SURGE_FACTOR * usual);
         // A job that obeys the time to retry asks for little more than it gets.
         let yields = (self.last).is_some_and(|last| last.services.iter().any(|other| other == name));
-        let usual_of_all = self.usual.rate(|_| true).unwrap_or(0.0);
+        // The others can be a job that is as new, and that is owed nothing.
+        let part = |(own, others): (f64, f64)| {
+            let of_calls = own / (own + others).max(f64::MIN_POSITIVE);
+            of_calls.max(1.0 - OTHERS_GROWTH * others / self.rate)
+        };
+        let usual = usual.zip(self.usual.rate(|other| other != name));
         (surges || yields).then(|| Crowd {
             services: vec![name],
             spared: Vec::new(),
-            usual_part: usual.unwrap_or(0.0) / usual_of_all.max(f64::MIN_POSITIVE),
+            usual_part: usual.map_or(0.0, part),
+            is_new: !yields,
         })
     }
 }

@@ -20,7 +20,7 @@ use super::{Fleet, seconds};
 use crate::evaluation::Evaluation;
 use crate::table::client::Client;
 
-/// The floor of a crowd is this part of the rate, or its part of the usual calls if that is more.
+/// The floor of a crowd is this part of the rate, or what the usual calls leave if that is more.
 const CROWD_FLOOR: f64 = 0.5;
 /// The floor of the background services, as a part of the rate.
 const BACKGROUND_FLOOR: f64 = 0.1;
@@ -36,6 +36,8 @@ const HEADROOM_ENDS: f64 = 1.25;
 /// A limit with headroom admits this part of the multiplied calls. With all, it would be no limit
 /// for a client that becomes greedy.
 const ADMITTED_OF_HEADROOM: f64 = 0.9;
+/// The calls a second of the others from which those alone show soon that a queue has drained.
+const MIN_PROBING_RATE: f64 = 2.0;
 
 /// The clients that yield for one cause.
 struct Side<'a> {
@@ -92,8 +94,8 @@ pub(super) fn divide(
         let (members, rest): (Vec<_>, Vec<_>) = callers.iter().partition(|caller| crowd.has(caller));
         let own = demand_of(&members);
         let common = demand.fair_part(&own, rate);
-        // A service that usually makes most calls crowds out nobody with its usual part.
-        if crowd.usual_part < CROWD_FLOOR || crowd.usual_part * rate < common {
+        // A service crowds out nobody with its usual part.
+        if !crowd.is_new || crowd.usual_part * rate < common {
             sides.push(Side {
                 cause: YieldCause::Crowding,
                 services: crowd.services,
@@ -116,13 +118,14 @@ pub(super) fn divide(
     };
     let demand = &demand_of(&callers);
     let others = with_headroom(limit, take(demand, 0.0), &Fleet { demand, ..*fleet })?;
+    let others_show_relief = demand.total >= MIN_PROBING_RATE;
     let yielding = sides.into_iter().rev().map(|side| {
         let available = take(&side.demand, side.floor);
         let demand = &side.demand.yielding(available, limit.is_for_queue());
         let mut portion = portion(limit, available, &Fleet { demand, ..*fleet })?;
         // The demand of a job jumps when its calls are first rejected, so any share is too high.
-        if limit.is_draining() {
-            portion.limit = demand.admit_none();
+        if limit.is_draining() && others_show_relief {
+            portion.limit.share = demand.admit_none().share;
         }
         Some(Yielding {
             cause: side.cause,
