@@ -21,9 +21,9 @@ fn register(node: &OneNode, hosts: Range<u32>) {
     }
 }
 
-/// The peak memory of a command when it prints its first circuit. The others do not fit into the
-/// pipe, so it still runs then.
-fn peak_bytes(node: &OneNode, args: &[&str], circuits: u32) -> u64 {
+/// The memory of a command, without its code, when it prints its first circuit. The others do not
+/// fit into the pipe, so it still runs then.
+fn held_bytes(node: &OneNode, args: &[&str], circuits: u32) -> u64 {
     let mut command = client(&node.endpoints);
     let mut process = command.args(args).stdout(Stdio::piped()).spawn().unwrap();
     let lines = BufReader::new(process.stdout.take().unwrap()).lines();
@@ -32,11 +32,11 @@ fn peak_bytes(node: &OneNode, args: &[&str], circuits: u32) -> u64 {
     let status = fs::read_to_string(format!("/proc/{}/status", process.id())).unwrap();
     assert_eq!(1 + lines.count(), circuits as usize);
     assert!(process.wait().unwrap().success());
-    let peak = status
+    let held = status
         .lines()
-        .find_map(|line| line.strip_prefix("VmHWM:"))
+        .find_map(|line| line.strip_prefix("RssAnon:"))
         .unwrap();
-    peak.trim_end_matches("kB").trim().parse::<u64>().unwrap() * 1024
+    held.trim_end_matches("kB").trim().parse::<u64>().unwrap() * 1024
 }
 
 #[test]
@@ -45,7 +45,7 @@ fn list_and_watch_hold_no_message_for_each_circuit() {
     let commands = [&["list"][..], &["watch", "--snapshot-only"]];
     let [few, many] = [0..FEW, FEW..MANY].map(|hosts| {
         register(&node, hosts.clone());
-        commands.map(|args| peak_bytes(&node, args, hosts.end))
+        commands.map(|args| held_bytes(&node, args, hosts.end))
     });
     for (args, (few, many)) in commands.iter().zip(few.into_iter().zip(many)) {
         // A decoded message, or a row of a table that wraps, takes over 2,000 bytes.

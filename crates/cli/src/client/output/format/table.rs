@@ -33,26 +33,20 @@ pub(crate) fn table_lines(table: &Table) -> impl Iterator<Item = String> {
 /// Rows that are too many for a [`Table`], which takes kilobytes for each. They are not wrapped.
 #[derive(Default)]
 pub(crate) struct LongTable<const N: usize> {
-    /// All cells, one after the other.
-    text: String,
-    /// For each row, the bytes of its cells.
-    lengths: Vec<[usize; N]>,
+    /// The cells of each row, with line breaks between them.
+    rows: Vec<Box<str>>,
 }
 
 impl<const N: usize> LongTable<N> {
+    /// Adds a row. Each cell is one line.
     pub(crate) fn push(&mut self, row: &[String; N]) {
-        self.text.extend(row.iter().map(String::as_str));
-        self.lengths.push(row.each_ref().map(String::len));
+        self.rows.push(row.join("\n").into());
     }
 
     fn rows(&self) -> impl Iterator<Item = [&str; N]> {
-        let mut rest = self.text.as_str();
-        self.lengths.iter().map(move |lengths| {
-            lengths.map(|length| {
-                let cell;
-                (cell, rest) = rest.split_at(length);
-                cell
-            })
+        self.rows.iter().map(|row| {
+            let mut cells = row.splitn(N, '\n');
+            std::array::from_fn(|_| cells.next().unwrap_or_default())
         })
     }
 
