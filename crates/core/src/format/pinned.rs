@@ -256,6 +256,7 @@ fn lines(level: FeatureLevel) -> String {
         assert_eq!(decode_batch(&bytes).unwrap(), fourteenth::batch());
         add("batch", bytes, &());
         add("snapshot", fourteenth::snapshot(), &());
+        add("option", record(level, &fourteenth::OPTION), &fourteenth::OPTION);
     }
     lines
 }
@@ -312,7 +313,9 @@ fn every_variant_is_pinned() {
     check::<Expiry>(commands(newest));
     check::<ExpiryStrategy>(commands(newest));
     check::<PolicyOption>(commands(newest));
-    check::<AddedOption>(with_ninth());
+    let options: [&dyn Debug; 2] = [&Vec::from_iter(with_ninth()), &fourteenth::OPTION];
+    check::<AddedOption>(options);
+    check::<crate::status::division::YieldCause>([fourteenth::batch()]);
     check::<Window>(commands(newest));
     check::<ClassRule>(commands(newest));
     check::<Answer>(answers(newest));

@@ -8,12 +8,15 @@ use crate::command::{
 use crate::controller::decision::{Action, Decision, Shed};
 use crate::event::incident::Trigger;
 use crate::policy::deployment::{Claim, Process};
-use crate::policy::{ClassRule, ClassRules, Policy};
+use crate::policy::{AddedOption, ClassRule, ClassRules, Policy};
 use crate::report::{Outcome, ReportDetails, Summary};
 use crate::status::division::{Division, Portion, YieldCause, Yielding};
 use crate::status::shedding::{RunningLimit, Shedding, SheddingCause};
 use crate::types::ids::{CircuitId, ClusterId};
 use crate::{FeatureLevel, Machine};
+
+/// The option of this level, as commands clear it and as statuses name it.
+pub(super) const OPTION: AddedOption = AddedOption::BackgroundServices;
 
 fn policy(classes: ClassRules) -> Policy {
     Policy {
