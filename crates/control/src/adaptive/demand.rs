@@ -349,7 +349,7 @@ impl Demand {
     }
 }
 
-/// The groups of the clients with these rates, the quietest first. Each stands for `weight` clients.
+/// The groups of the clients with these rates, the quietest first. Each has this `weight`.
 fn groups_of(rates: impl Iterator<Item = f64>, weight: f64) -> Vec<Group> {
     let mut groups = BTreeMap::<i32, GroupSums>::new();
     for rate in rates {

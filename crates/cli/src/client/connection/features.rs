@@ -113,8 +113,8 @@ mod tests {
     }
 
     macro_rules! message {
-        ($name:ident { $($field:ident: $value:expr),* }) => {
-            v1::$name { $($field: $value,)* ..Default::default() }
+        ($name:ident { $($field:ident $(: $value:expr)?),* }) => {
+            v1::$name { $($field $(: $value)?,)* ..Default::default() }
         };
     }
 
