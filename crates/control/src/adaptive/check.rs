@@ -26,7 +26,9 @@ const TOLERATED_LOSS: f64 = 0.04;
 const AVOIDED_FAILURE_WEIGHT: f64 = 2.0;
 /// Under a division, each avoided failure raises the tolerated loss by this many more successes.
 /// Those who yield bear that loss, and the end of the limit would cost the others far more.
-const DIVIDED_LOSS: f64 = 0.13;
+const DIVIDED_LOSS: f64 = 0.2;
+/// Below this share of successes without a limit, callers may be repeating their refused calls.
+const REPEATING_SHARE: f64 = 0.5;
 /// The lowest share of successes by which the avoided failures are estimated. That estimate divides
 /// by the share.
 const MIN_BASELINE_SHARE: f64 = 0.04;
@@ -249,10 +251,13 @@ impl Trial {
             return None;
         }
         let limited = calls.to_yield(counted_share);
-        // The baseline can be a burst, and the wait must then end. Callers that repeat rejected
-        // calls lower the share under the limit, so that alone would keep it.
         let mut least = limited.midpoint(baseline);
-        least.share = (least.share).max(baseline.share * (least.rate / baseline.rate).min(1.0));
+        // The baseline can be the burst of a quota, and the wait must then end. Where most calls
+        // are refused, their share shows only how fast the callers repeat them.
+        if self.rule == Rule::Throttled && baseline.share < REPEATING_SHARE && !self.fails_as_before(baseline)
+        {
+            least.share = 1.0;
+        }
         Some(Objection {
             reason: Rule::CostsSuccesses
                 .with([("successes", limited.rate), ("without_limit", baseline.rate)]),
@@ -260,15 +265,18 @@ impl Trial {
         })
     }
 
+    /// A full dependency keeps the rate of its successes. Any other one keeps their share, and so
+    /// fails as large a part of the admitted calls as before.
+    fn fails_as_before(&self, baseline: Yield) -> bool {
+        1.0 - self.calls.free_yield().share > UNCHANGED_FACTOR * (1.0 - baseline.share)
+    }
+
     /// The successes that the calls of the trial would have had without a limit.
     fn expected_successes(&self, baseline: Yield) -> f64 {
         let (calls, counted_share) = (&self.calls, self.cancelled.counted_share);
         let by_share = baseline.share * calls.wanted(counted_share);
         let by_rate = baseline.rate * calls.time;
-        // A full dependency keeps the rate of its successes. Any other one keeps their share, and
-        // so fails as large a part of the admitted calls as before.
-        let fails_as_before = 1.0 - calls.free_yield().share > UNCHANGED_FACTOR * (1.0 - baseline.share);
-        if !fails_as_before {
+        if !self.fails_as_before(baseline) {
             return by_share.min(by_rate);
         }
         // Nobody counts the calls inside a rejected one, but the earlier rate has them.

@@ -249,7 +249,14 @@ impl Limit {
             .clamp(self.rate / MAX_STEP_FACTOR, MAX_STEP_FACTOR * self.rate)
             .max(least);
         match pressure {
-            Pressure::Relieved => return self.usage(fleet),
+            Pressure::Relieved => {
+                // A divided limit seldom fills the queue, so its last measurement can be old.
+                if let Some(known) = capacity.as_mut().filter(|_| fleet.demand.is_divided) {
+                    let calls = traffic.last(RETRY_TIME, CAREFUL_SAMPLES, now);
+                    *known = known.max(calls.rate(calls.successes));
+                }
+                return self.usage(fleet);
+            }
             Pressure::Overloaded => *capacity = self.measured_capacity(fleet).or(*capacity),
             Pressure::Draining => self.drained_at = now,
         }

@@ -414,16 +414,16 @@ fn the_burst_of_a_quota_is_not_what_a_falling_limit_must_keep() {
 }
 
 #[test]
-fn the_wait_after_a_burst_ends_although_callers_have_repeated_their_rejections() {
+fn the_wait_after_a_burst_ends_also_if_callers_repeat_their_calls_less_often() {
     let mut bench = Bench::after(Took(0.1));
-    let burst = bench.begin_check(&[Took(0.1), Throttled]);
+    let burst = bench.begin_check(&[Took(0.1), Throttled, Throttled]);
     let mut calls = [Rejected; 30];
     calls[0] = Took(0.1);
-    bench.play(3.0, 300.0, &calls);
-    assert_eq!(bench.objection(10.0, bench.now), Some(Rule::CostsSuccesses));
+    bench.play(4.0, 150.0, &calls);
+    assert_eq!(bench.objection(5.0, bench.now), Some(Rule::CostsSuccesses));
     let sustained = Yield {
-        rate: 0.7 * burst.rate,
-        share: 0.7 * burst.share,
+        rate: 0.6 * burst.rate,
+        share: 1.2 * burst.share,
     };
     let allows = |free| bench.waits.allows(Rule::Throttled, free, bench.now);
     assert!(allows(sustained) && !allows(burst));
