@@ -159,18 +159,22 @@ mod tests {
     #[test]
     fn no_file_goes_to_a_node_that_would_ignore_one_of_its_options() {
         let policy = || Some((&brama_core::policy::Policy::new().background_services(["reindex"])).into());
-        let circuits = vec![
+        let of_circuits = vec![
             message!(CircuitEntry { policy: policy() }),
             message!(CircuitEntry {
                 policy: adaptive(true)
             }),
         ];
-        let profiles = vec![message!(ProfileEntry { policy: policy() })];
-        let defaults = Some(message!(DefaultsEntry { policy: policy() }));
+        let of_profiles = vec![message!(ProfileEntry { policy: policy() })];
+        let of_cluster = Some(message!(DefaultsEntry { policy: policy() }));
         let requests: [&dyn Any; 3] = [
-            &message!(ApplyPoliciesRequest { circuits }),
-            &message!(ApplyPoliciesRequest { defaults }),
-            &message!(DiffPoliciesRequest { profiles }),
+            &message!(ApplyPoliciesRequest {
+                circuits: of_circuits
+            }),
+            &message!(ApplyPoliciesRequest { defaults: of_cluster }),
+            &message!(DiffPoliciesRequest {
+                profiles: of_profiles
+            }),
         ];
         for (n, request) in requests.into_iter().enumerate() {
             assert_eq!(
