@@ -155,7 +155,7 @@ fn a_named_service_yields_at_once_and_under_a_new_leader() {
         eventually(|| {
             let admitted = dependency.admitted();
             println!("admitted: {admitted:?}");
-            (admitted[service] + 0.2 < admitted[0]).then_some(())
+            (2.0 * admitted[service] < admitted[0]).then_some(())
         });
         text
     };
