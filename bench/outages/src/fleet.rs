@@ -36,8 +36,6 @@ use crate::simulation::{self, Clock, Ending, Guard, Load, Request};
 use crate::world::World;
 
 const NODES: usize = 3;
-/// The [`Setup::commit_time`] of nodes that are not busy.
-pub(crate) const COMMIT_TIME: f64 = 0.003;
 /// The seconds after which a client without a node decides alone.
 const UNREACHABLE_AFTER: f64 = 3.0;
 /// The most seconds that a client needs to find a node after a stall.
@@ -48,8 +46,9 @@ const RECONNECT_TIME: f64 = 2.0;
 pub struct Setup {
     /// The feature level of the cluster.
     pub level: FeatureLevel,
-    /// The mean seconds from a proposal until all nodes have applied it.
-    pub commit_time: f64,
+    /// Set if the nodes are busy: the mean seconds of a log entry. The proposals of that time share
+    /// the next one.
+    pub entry_time: Option<f64>,
     /// The policy of the circuit.
     pub policy: Policy,
     /// When each process takes requests, in seconds. It ends when its last call has ended.
@@ -85,7 +84,7 @@ impl Setup {
     pub fn new(policy: Policy, processes: usize) -> Self {
         Self {
             level: FeatureLevel::NEWEST,
-            commit_time: COMMIT_TIME,
+            entry_time: None,
             policy,
             lives: vec![0.0..f64::INFINITY; processes],
             leader_dies_at: None,
@@ -104,7 +103,7 @@ pub fn run(scenario: &Scenario, seed: u64, level: FeatureLevel, policy: &Policy)
     let expiry = Expiry::Ms((scenario.parameters.expiry * 1000.0) as u64);
     let setup = Setup {
         level,
-        commit_time: scenario.parameters.commit_time,
+        entry_time: scenario.parameters.entry_time,
         is_share_only: scenario.parameters.share_only,
         ..Setup::new(policy.clone().expiry(expiry), scenario.parameters.replicas)
     };

@@ -65,9 +65,9 @@ pub struct Parameters {
     /// With --simulated: the clients state no times and obey only a share
     #[arg(long)]
     pub share_only: bool,
-    /// With --simulated: mean time until the nodes have applied an entry. Busy ones need longer
-    #[arg(long, default_value_t = crate::fleet::COMMIT_TIME, value_parser = positive)]
-    pub commit_time: f64,
+    /// With --simulated: the nodes are busy, and need this mean time for each log entry
+    #[arg(long, value_parser = positive)]
+    pub entry_time: Option<f64>,
 }
 
 impl Default for Parameters {

@@ -23,7 +23,7 @@ use brama_core::machine::ControlledCircuit;
 use self::client::{Client, Suspension};
 use self::failure_rate::{EndedRun, FailureRate};
 use self::fleet_run::{FleetRun, NewFailures};
-use self::onset::Onset;
+use self::onset::{MAX_ONSET_MS, Onset};
 use self::proven::ProvenClients;
 use self::returns::Returns;
 use self::run::StrayCalls;
@@ -63,6 +63,8 @@ pub(crate) struct Table {
     pub(crate) usual_failures: FailureRate,
     /// Set while `usual_failures` may be learning an outage.
     pub(crate) onset: Option<Onset>,
+    /// No onset begins earlier: after a closing, quick failures arrive before slow successes.
+    onsets_from: ClusterTime,
     /// The share of failures among the calls of the clients that also have successes.
     pub(crate) stray_failures: FailureRate,
     /// The calls of the clients that work, against which a run of one client is evaluated.
@@ -135,6 +137,9 @@ impl Table {
         if observation.state != StateName::Closed {
             self.outage_since.get_or_insert(observation.at);
         } else if has_changed {
+            if self.outage_since.is_some() {
+                self.onsets_from = observation.at.plus_ms(MAX_ONSET_MS);
+            }
             self.on_closed(is_stopped);
         }
         let Some(calls) = &observation.calls else {
@@ -145,6 +150,12 @@ impl Table {
         self.reports += 1;
         let is_new = calls.client.is_some_and(|id| self.take_row(id));
         let is_suspect = self.count(calls, is_stopped, observation.at, tuning);
+        if let Some(onset) = &mut self.onset
+            && observation.is_waiting
+            && calls.summary.trailing_failures > 0
+        {
+            onset.on_waiting(&self.run, calls, tuning);
+        }
         let row = calls.client.and_then(|id| self.clients.get(&id));
         self.row_bytes += row.map_or(0, |client| client.bytes());
         has_changed
@@ -218,15 +229,16 @@ impl Table {
                 began_at: run.began_at().unwrap_or(at),
                 called_at: last_success_began_at(calls, at),
             };
-            // A spike that has outlasted its onset, or an opening, gets no second one.
+            // A spike that has outlasted its onset gets no second one.
             let usual = &self.usual_failures;
-            let new = (!usual.has_spike()).then(|| Onset::new(ended.began_at, usual.lasting));
+            let may_begin = !usual.has_spike() && self.onsets_from <= ended.began_at;
+            let new = may_begin.then(|| Onset::new(ended.began_at, usual.lasting));
             let failed_at = if summary.failures > 0 {
                 at
             } else {
                 client.failed_at
             };
-            self.onset = (self.onset.or(new)).and_then(|onset| onset.continued_by(&ended, failed_at));
+            self.onset = (self.onset.take().or(new)).and_then(|onset| onset.continued_by(&ended, failed_at));
             self.usual_failures.count(&ended, tuning);
             self.successes += u64::from(calls.client.is_some());
             self.stray_calls.successes += counted.successes;
@@ -247,8 +259,8 @@ impl Table {
         }
         if summary.trailing_failures > 0 {
             let own = client.on_failures(calls, self.successes, self.stray_calls, at);
-            if counted.failures > 0 {
-                own.witness_of = Some(self.successes);
+            if counted.failures > 0 && own.witness_of.replace(self.successes) != Some(self.successes) {
+                self.run.witnesses += 1;
             }
         }
         let failures = NewFailures {

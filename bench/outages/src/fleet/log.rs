@@ -19,6 +19,8 @@ use super::network::{self, Alarm, CIRCUIT};
 use super::{Event, Fleet, Journal, NODES, Setup};
 use crate::simulation::Clock;
 
+/// The mean time from a proposal until all nodes have applied it, unless they are busy.
+const COMMIT_TIME: f64 = 0.003;
 /// The default election timeouts of a node.
 const ELECTION_TIME: std::ops::Range<f64> = 0.5..1.0;
 /// The time after which a follower judges what is due, and drops its decisions.
@@ -54,8 +56,10 @@ pub(super) struct Log {
     /// The leader, or the winner of the election that runs.
     leader: usize,
     term: u64,
-    /// See [`Setup::commit_time`].
-    commit_time: f64,
+    /// See [`Setup::entry_time`].
+    entry_time: Option<f64>,
+    /// When busy nodes begin to write their last entry, in nanoseconds.
+    written_at: u64,
     /// When the last election ends, and when the last entry is applied, in nanoseconds.
     elected_at: u64,
     applied_at: u64,
@@ -84,7 +88,8 @@ impl Log {
             controllers: [(); NODES].map(|()| Some(Controller::default())),
             leader: 0,
             term: 1,
-            commit_time: setup.commit_time,
+            entry_time: setup.entry_time,
+            written_at: 0,
             elected_at: 0,
             applied_at: 0,
             stalled_at: None,
@@ -205,9 +210,19 @@ impl Log {
         clock: &mut Clock<Fleet>,
     ) {
         let election = self.elected_at.saturating_sub(clock.nanos());
-        self.applied_at = self
-            .applied_at
-            .max(network::after_about(self.commit_time, clock) + election);
+        match self.entry_time {
+            None => {
+                self.applied_at = self
+                    .applied_at
+                    .max(network::after_about(COMMIT_TIME, clock) + election);
+            }
+            // The proposal joins those that wait, so no controller sees the state between them.
+            Some(_) if clock.nanos() + election < self.written_at => {}
+            Some(seconds) => {
+                self.written_at = self.applied_at.max(clock.nanos() + election);
+                self.applied_at = self.written_at + (network::after_about(seconds, clock) - clock.nanos());
+            }
+        }
         clock.at_nanos(self.applied_at, Event::Commit(Entry { proposer, commands }));
     }
 

@@ -306,11 +306,11 @@ fn a_slow_api_with_quick_errors_stays_closed_after_an_outage() {
 }
 
 /// The openings and the wasted calls of each seed in the first two seconds of a fault.
-fn onsets(fault: Fault, latency: f64, commit_time: f64) -> Vec<(u32, u32)> {
+fn onsets(fault: Fault, latency: f64, entry_time: Option<f64>) -> Vec<(u32, u32)> {
     let mut scenario = named("slow-api").with(|s| s.during = fault);
     scenario.parameters = Parameters {
         latency,
-        commit_time,
+        entry_time,
         from: 4.0,
         length: 6.0,
         ..scenario.parameters
@@ -325,10 +325,10 @@ fn onsets(fault: Fault, latency: f64, commit_time: f64) -> Vec<(u32, u32)> {
 /// The successes of earlier calls go on. One run says little, because the first ones are a race.
 #[test]
 fn each_outage_of_a_slow_api_opens_the_circuit_soon_also_on_busy_nodes() {
-    for commit_time in [0.003, 0.02] {
-        let runs = onsets(Fault::Requests(1.0), 2.0, commit_time);
-        let is_soon = |(openings, wasted): &(u32, u32)| *openings == 1 && *wasted <= 450;
-        assert!(runs.iter().all(is_soon), "{commit_time}: {runs:?}");
+    for entry_time in [None, Some(0.05)] {
+        let runs = onsets(Fault::Requests(1.0), 2.0, entry_time);
+        let is_soon = |(openings, wasted): &(u32, u32)| *openings == 1 && *wasted <= 600;
+        assert!(runs.iter().all(is_soon), "{entry_time:?}: {runs:?}");
     }
 }
 
@@ -340,7 +340,7 @@ fn a_partial_failure_is_not_taken_for_the_onset_of_an_outage() {
         (Fault::Requests(0.3), 0.02),
         (Fault::Refused(25), 0.02),
     ] {
-        let runs = onsets(fault, latency, 0.02);
+        let runs = onsets(fault, latency, Some(0.05));
         let opened = runs.iter().filter(|(openings, _)| *openings > 0).count();
         assert!(opened <= 4, "{fault:?}, calls of {latency} s: {runs:?}");
     }

@@ -20,8 +20,6 @@ enum RunCase {
     NoHealthyCaller,
     /// Enough clients have failed to speak for the fleet.
     Witnessed,
-    /// The same, and the recent successes can all be those of calls from before an outage.
-    WitnessedAtOnset,
     /// The wait ends without a success.
     WaitOver,
     /// The wait ends right after a stall, and only a few clients have failed. The others can still
@@ -32,6 +30,15 @@ enum RunCase {
 impl Evaluation<'_> {
     /// Opens a closed circuit, dismisses the rule that it waits for, or lets it wait.
     pub(crate) fn evaluate_opening(&mut self) {
+        let onset = self
+            .table
+            .onset
+            .as_ref()
+            .filter(|_| !self.circuit.policy.adaptive);
+        if let Some(rule) = onset.and_then(|onset| onset.outage(self.table.run.counted, self.now)) {
+            // The decision names its rule, so it holds although a success has ended the wait.
+            return self.open(Some(rule.clone()), Rule::RuleMet);
+        }
         match &self.circuit.waiting {
             Some(waiting) => match waiting.rule.kind {
                 RuleKind::MaxAttempts | RuleKind::ClassAttempts => self.evaluate_run(waiting),
@@ -53,11 +60,6 @@ impl Evaluation<'_> {
             Verdict::NotBefore(at) => return self.schedule(at),
             Verdict::Met(RunCase::NoHealthyCaller | RunCase::Witnessed | RunCase::WaitOver) => {
                 return self.open(None, Rule::RuleMet);
-            }
-            // Further successes are on their way. A decision that names no rule would do nothing if
-            // one of them ended the wait first.
-            Verdict::Met(RunCase::WitnessedAtOnset) => {
-                return self.open(Some(waiting.rule.clone()), Rule::RuleMet);
             }
             Verdict::Met(RunCase::NeedsUnproven { unproven }) => Rule::UnprovenRun.with([
                 ("failures", waiting.rule.figure),
@@ -91,11 +93,7 @@ impl Evaluation<'_> {
             self.met_shortly_before(waiting.ends_at)
                 .map(|()| self.case_at_end_of_wait())
         };
-        let case = match self.is_onset_of_outage() {
-            true => RunCase::WitnessedAtOnset,
-            false => RunCase::Witnessed,
-        };
-        self.witnessed().map(|()| case).or_else(end_of_wait)
+        self.witnessed().map(|()| RunCase::Witnessed).or_else(end_of_wait)
     }
 
     fn case_at_end_of_wait(&self) -> RunCase {
@@ -126,20 +124,8 @@ impl Evaluation<'_> {
         }
     }
 
-    /// Whether only the failures of the last seconds explain the run of the fleet, and the
-    /// successes between them can be those of earlier calls. Adaptive clients state their times.
-    fn is_onset_of_outage(&self) -> bool {
-        let failures = self.table.run.counted;
-        let onset = self.table.onset.filter(|_| !self.circuit.policy.adaptive);
-        (onset.and_then(|onset| onset.earlier_rate(failures, self.now)))
-            .is_some_and(|rate| rate.powf(failures as f64) <= self.tuning.chance)
-    }
-
     /// Whether the usual failure rate explains the run of the fleet.
     fn run_can_be_chance(&self) -> bool {
-        if self.is_onset_of_outage() {
-            return false;
-        }
         let (failures, usual) = (self.table.run.counted, self.table.usual_failures.lasting);
         // Every doubt is worth the whole wait only if a wrong opening costs a whole expiry.
         let is_costly = !self.circuit.has_built_in_expiry && !self.circuit.policy.adaptive;

@@ -60,6 +60,17 @@ impl StrayCalls {
     }
 }
 
+/// The rule that a run of this length meets, whose last failures are those of `calls`.
+pub(super) fn run_rule(calls: &ReportedCalls, length: u64) -> DecidingRule {
+    DecidingRule {
+        kind: (calls.class.as_ref()).map_or(RuleKind::MaxAttempts, |_| RuleKind::ClassAttempts),
+        class: calls.class.clone(),
+        figure: length as f64,
+        threshold: calls.limit as f64,
+        calls: 0,
+    }
+}
+
 impl Run {
     /// A run that begins at `at`. `successes` and `stray_calls` are the counts of the table.
     pub(super) fn new(successes: u64, stray_calls: StrayCalls, at: ClusterTime) -> Self {
@@ -89,13 +100,7 @@ impl Run {
         self.reason = calls.reason.clone().or(self.reason.take());
         let of_class = self.count_class(calls);
         if of_class >= calls.limit {
-            self.rule = Some(DecidingRule {
-                kind: (calls.class.as_ref()).map_or(RuleKind::MaxAttempts, |_| RuleKind::ClassAttempts),
-                class: calls.class.clone(),
-                figure: of_class as f64,
-                threshold: calls.limit as f64,
-                calls: 0,
-            });
+            self.rule = Some(run_rule(calls, of_class));
         }
     }
 
