@@ -123,29 +123,32 @@ impl<'a> Search<'a, '_> {
         if typical < MIN_GREEDY_RATE || self.weight * asked < OUTLIER * self.rate || !has_gap {
             return None;
         }
+        let rates = self.rates();
+        let is_mostly_greedy = |name: &str| {
+            (rates.get(name)).is_some_and(|rates| rates[rates.len() / 2] >= QUIET_PEAK * typical)
+        };
         // One of a few quiet clients can seem busy by chance, but not as busy as the crowd.
-        let is_greedy = |rates: &[f64]| rates[0] >= typical || rates[rates.len() / 2] >= QUIET_PEAK * typical;
-        let greedy = self.rates().into_iter().filter(|(_, rates)| is_greedy(rates));
+        let greedy = (rates.iter()).filter(|(name, rates)| rates[0] >= typical || is_mostly_greedy(name));
         let mut crowd = Crowd {
-            services: greedy.map(|(name, _)| name).collect(),
+            services: greedy.map(|(name, _)| *name).collect(),
             spared: Vec::new(),
             usual_part: 0.0,
             is_new: self.last.is_none(),
         };
-        // A greedy client seems quiet while its calls pass, so only its rejections count as proof.
         let is_quiet = |caller: &&Caller| {
-            let was_spared = self
-                .last
-                .is_some_and(|last| last.spared.contains(&caller.session));
-            caller.peak <= QUIET_PEAK * typical && (was_spared || (caller.is_tested && caller.rate <= quiet))
+            let was_spared = (self.last).is_some_and(|last| last.spared.contains(&caller.session));
+            // A greedy client seems quiet while its calls pass, so among such it needs rejections.
+            let is_proven = was_spared || (caller.is_tested && caller.rate <= quiet);
+            caller.peak <= QUIET_PEAK * typical
+                && (is_proven || !caller.service.is_some_and(is_mostly_greedy))
         };
         let members = self.callers.iter().filter(|caller| crowd.has(caller));
         let mut spared: Vec<_> = members.filter(is_quiet).map(|caller| caller.session).collect();
         spared.sort_unstable();
-        // A list that leaves quiet clients out would make those yield.
-        let is_whole = self.weight < MAX_SPARING_WEIGHT && spared.len() <= MAX_SPARED_CLIENTS;
-        if is_whole {
-            crowd.spared = spared;
+        // Without a whole list, one looping replica would make all others of its service yield.
+        match self.weight < MAX_SPARING_WEIGHT && spared.len() <= MAX_SPARED_CLIENTS {
+            true => crowd.spared = spared,
+            false => crowd.services.retain(|name| is_mostly_greedy(name)),
         }
         Some(crowd)
     }
@@ -170,5 +173,56 @@ impl<'a> Search<'a, '_> {
             usual_part: usual.map_or(0.0, part),
             is_new: !yields,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The yielding services and the number of spared clients, under a limit of 80 calls a second.
+    /// `groups`: a service, a number of its clients, and the calls a second of each.
+    fn crowd_of(groups: &[(&'static str, usize, f64)], weight: f64) -> Option<(Vec<&'static str>, usize)> {
+        let clients = (groups.iter()).flat_map(|&(name, clients, rate)| vec![(name, rate); clients]);
+        let caller = |(session, (name, rate))| Caller {
+            session,
+            service: Some(name),
+            rate,
+            peak: rate,
+            is_tested: false,
+            is_silent: false,
+        };
+        let search = Search {
+            callers: &(0..).zip(clients).map(caller).collect::<Vec<_>>(),
+            weight,
+            rate: 80.0,
+            usual: &UsualCalls::default(),
+            last: None,
+        };
+        search.crowd().map(|crowd| (crowd.services, crowd.spared.len()))
+    }
+
+    #[test]
+    fn one_looping_replica_does_not_make_the_others_of_its_service_yield() {
+        let groups = [
+            ("shop", 1, 200.0),
+            ("job", 40, 100.0),
+            ("shop", 9, 3.0),
+            ("mail", 1, 1.0),
+        ];
+        assert_eq!(crowd_of(&groups, 1.0), Some((vec!["job", "shop"], 9)));
+        assert_eq!(crowd_of(&groups, 2.0), Some((vec!["job"], 0)));
+    }
+
+    #[test]
+    fn few_greedy_clients_and_equal_ones_are_no_crowd() {
+        assert_eq!(crowd_of(&[("job", 2, 2000.0), ("shop", 10, 3.0)], 1.0), None);
+        assert_eq!(crowd_of(&[("job", 40, 50.0), ("shop", 10, 40.0)], 1.0), None);
+    }
+
+    #[test]
+    fn very_many_greedy_clients_are_a_crowd_beside_still_more_quiet_ones() {
+        let groups = [("job", 100, 50.0), ("shop", 150, 0.2)];
+        assert_eq!(crowd_of(&groups, 1.0), Some((vec!["job"], 0)));
     }
 }

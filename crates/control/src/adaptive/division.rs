@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use brama_core::Machine;
-use brama_core::status::division::{Division, MAX_YIELDING_SERVICES, Portion, YieldCause, Yielding};
+use brama_core::status::division::{Division, Portion, YieldCause, Yielding};
 use brama_core::status::shedding::ALL_CALLS;
 
 use super::crowd::{Caller, Search};
@@ -70,7 +70,6 @@ pub(super) fn divide(
         let mut services: Vec<_> = members.iter().filter_map(|caller| caller.service).collect();
         services.sort_unstable();
         services.dedup();
-        services.truncate(MAX_YIELDING_SERVICES);
         let own = demand_of(&members);
         sides.push(Side {
             cause: YieldCause::Background,
