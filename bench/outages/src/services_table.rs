@@ -53,7 +53,7 @@ impl Arguments {
             "seed {seed}: interactive {:.0} -> {:.0} %, used {:.0} -> {:.0} %, yielding {:?}, worse off {losers:?}",
             before.interactive, own.interactive, before.used, own.used, own.yielded
         );
-        if !losers.is_empty() {
+        if !losers.is_empty() || self.decisions {
             println!("  jobs {:.1?} -> {:.1?} in {load:?}", before.jobs, own.jobs);
         }
     }

@@ -17,7 +17,8 @@ use crate::tuning::OUTLIER;
 
 /// A service surges from this multiple of its usual rate on. A busy hour is no surge.
 const SURGE_FACTOR: f64 = 3.0;
-/// A surging service leaves the others at most this multiple of their usual rate.
+/// A surging service leaves the others at most this multiple of their usual rate. It does not yield
+/// if that rate is this multiple of the limit.
 const OTHERS_GROWTH: f64 = 2.0;
 /// The fewest calls a second of a greedy client. Lower rates differ much by chance.
 const MIN_GREEDY_RATE: f64 = 5.0;
@@ -161,8 +162,11 @@ impl<'a> Search<'a, '_> {
         let surges = 2.0 * asked > of_all && usual.is_some_and(|usual| asked > SURGE_FACTOR * usual);
         // A job that obeys the time to retry asks for little more than it gets.
         let yields = (self.last).is_some_and(|last| last.services.iter().any(|other| other == name));
-        // The others can be a job that is as new, and that is owed nothing.
+        // The others can be a job that is owed nothing: a new one, or one that is too large itself.
         let part = |(own, others): (f64, f64)| {
+            if others > OTHERS_GROWTH * self.rate {
+                return 1.0;
+            }
             let of_calls = own / (own + others).max(f64::MIN_POSITIVE);
             of_calls.max(1.0 - OTHERS_GROWTH * others / self.rate)
         };

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use brama_core::Machine;
 use brama_core::status::division::{Division, Portion, YieldCause, Yielding};
-use brama_core::status::shedding::ALL_CALLS;
+use brama_core::status::shedding::{ALL_CALLS, RunningLimit};
 
 use super::crowd::{Caller, Search};
 use super::demand::Demand;
@@ -116,7 +116,9 @@ pub(super) fn divide(
         available
     };
     let demand = &demand_of(&callers);
-    let others = with_headroom(limit, take(demand, 0.0), &Fleet { demand, ..*fleet })?;
+    let mut others = with_headroom(limit, take(demand, 0.0), &Fleet { demand, ..*fleet })?;
+    // Beside a job of few workers, the common limit has more headroom.
+    others.limit = looser(others.limit, limit.admitted(fleet).limit);
     let others_show_relief = demand.total >= MIN_PROBING_RATE;
     let yielding = sides.into_iter().rev().map(|side| {
         let available = take(&side.demand, side.floor);
@@ -176,6 +178,17 @@ fn portion(limit: &Limit, rate: f64, fleet: &Fleet) -> Option<Portion> {
         share_ppm: ((f64::from(ALL_CALLS) * rate / fleet.demand.total) as u32).clamp(1, ALL_CALLS),
         client_rate: fleet.demand.client_rate(rate),
     })
+}
+
+/// A limit that admits each call that one of these does.
+fn looser(own: RunningLimit, other: RunningLimit) -> RunningLimit {
+    let have_rates = own.rate > 0.0 && other.rate > 0.0;
+    RunningLimit {
+        running: own.running.max(other.running),
+        rate: if have_rates { own.rate.max(other.rate) } else { 0.0 },
+        share: own.share.max(other.share).min(1.0),
+        ..own
+    }
 }
 
 /// As [`portion`], with [`HEADROOM`] if the side needs no more than the `available` calls a second.
