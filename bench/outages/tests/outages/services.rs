@@ -28,6 +28,13 @@ fn a_job_of_many_workers_yields_and_gets_the_rest() {
     }
 }
 
+/// With this seed, three workers have one of their two threads rejected at the start.
+#[test]
+fn a_greedy_worker_is_not_taken_for_a_quiet_one() {
+    let (served, _) = load("greedy", Queue).run(FeatureLevel::NEWEST, 101);
+    assert!(served.interactive >= 94.0, "{served:?}");
+}
+
 #[test]
 fn a_named_job_yields_first_and_is_not_starved() {
     assert_serves("tight-named", Queue, 90.0, &["reindex"]);

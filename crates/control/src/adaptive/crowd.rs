@@ -28,6 +28,10 @@ const MIN_CROWD: f64 = 8.0;
 const QUIET_FACTOR: f64 = 2.5;
 /// The peak of a quiet client is at most this part of the rate of a greedy one.
 const QUIET_PEAK: f64 = 0.8;
+/// Among greedy clients, a quiet one also asks for at most this part of the limit, or for
+/// [`MODEST_RATE`] calls a second. Otherwise it can be one with fewer rejected threads.
+const MODEST_PART: f64 = 0.125;
+const MODEST_RATE: f64 = 8.0;
 /// Clients are spared only while the demand of nearly all is known.
 const MAX_SPARING_WEIGHT: f64 = 1.25;
 
@@ -136,10 +140,12 @@ impl<'a> Search<'a, '_> {
             usual_part: 0.0,
             is_new: self.last.is_none(),
         };
+        let modest = (MODEST_PART * self.rate).max(MODEST_RATE);
         let is_quiet = |caller: &&Caller| {
             let was_spared = (self.last).is_some_and(|last| last.spared.contains(&caller.session));
             // A greedy client seems quiet while its calls pass, so among such it needs rejections.
-            let is_proven = was_spared || (caller.is_tested && caller.rate <= quiet);
+            let is_proven =
+                caller.peak <= modest && (was_spared || (caller.is_tested && caller.rate <= quiet));
             caller.peak <= QUIET_PEAK * typical
                 && (is_proven || !caller.service.is_some_and(is_mostly_greedy))
         };
