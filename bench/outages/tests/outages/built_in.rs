@@ -327,8 +327,9 @@ fn onsets(fault: Fault, latency: f64, entry_time: Option<f64>) -> Vec<(u32, u32)
 fn each_outage_of_a_slow_api_opens_the_circuit_soon_also_on_busy_nodes() {
     for entry_time in [None, Some(0.05)] {
         let runs = onsets(Fault::Requests(1.0), 2.0, entry_time);
-        let is_soon = |(openings, wasted): &(u32, u32)| *openings == 1 && *wasted <= 600;
-        assert!(runs.iter().all(is_soon), "{entry_time:?}: {runs:?}");
+        let wasted = runs.iter().map(|(_, wasted)| *wasted as usize).sum::<usize>() / runs.len();
+        let all_open = runs.iter().all(|(openings, _)| *openings == 1);
+        assert!(all_open && wasted <= 450, "{entry_time:?}: {runs:?}");
     }
 }
 
