@@ -29,7 +29,7 @@ const BACKGROUND_FLOOR: f64 = 0.1;
 const BACKGROUND_OF_COMMON: f64 = 0.25;
 /// A side that gets all its calls has a limit for this multiple of them. Calls come at random
 /// times, so a limit at their mean rate would reject a fifth.
-const HEADROOM: f64 = 2.5;
+const HEADROOM: f64 = 3.5;
 /// The headroom ends gradually, until a side asks for this multiple of what is left for it. Its
 /// measured demand varies by as much.
 const HEADROOM_ENDS: f64 = 1.25;
