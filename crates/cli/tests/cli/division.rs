@@ -16,9 +16,10 @@ use crate::support::{client, eventually, http, three_nodes_with_elections, try_r
 /// The Rust clients have the first two services, and the proxy has the last one.
 const SERVICES: [&str; 3] = ["checkout", "reindex", "export"];
 /// The tokens that an answer needs, that a refusal wastes, and that each offered call adds.
+/// A limit triples the answers, so the check keeps it however the speed of the machine varies.
 const ANSWER: i64 = 10;
 const REFUSAL: i64 = 5;
-const REFILL: i64 = 7;
+const REFILL: i64 = 6;
 
 /// A dependency whose time is the count of offered calls, so a slow machine ends no overload.
 #[derive(Default)]
@@ -118,7 +119,9 @@ async fn circuit(endpoints: &[String], service: usize) -> (usize, Circuit) {
         .await
         .unwrap();
     let circuit = client.scoped("shop", "bank");
-    circuit.register(Policy::new().adaptive(true)).await.unwrap();
+    // Holds after a run of failures would act as a limit of their own.
+    let policy = Policy::new().adaptive(true).max_attempts(1000);
+    circuit.register(policy).await.unwrap();
     (service, circuit)
 }
 
