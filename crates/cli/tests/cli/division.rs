@@ -16,10 +16,10 @@ use crate::support::{client, eventually, http, three_nodes_with_elections, try_r
 /// The Rust clients have the first two services, and the proxy has the last one.
 const SERVICES: [&str; 3] = ["checkout", "reindex", "export"];
 /// The tokens that an answer needs, that a refusal wastes, and that each offered call adds.
-/// A limit triples the answers, so the check keeps it however the speed of the machine varies.
+/// Without a limit, no call is answered. So if the check ends one, the next need not wait.
 const ANSWER: i64 = 10;
 const REFUSAL: i64 = 5;
-const REFILL: i64 = 6;
+const REFILL: i64 = 5;
 
 /// A dependency whose time is the count of offered calls, so a slow machine ends no overload.
 #[derive(Default)]
@@ -183,9 +183,13 @@ fn a_named_service_yields_at_once_and_under_a_new_leader() {
             .then_some(())
     });
 
-    cluster.kill_node(leader);
     name("export");
-    yields(2);
+    let text = yields(2);
+    cluster.kill_node(leader);
+    shown(&["status", bank], &|out| out.contains(&text));
+    // Only a new leader can make this decision.
+    name("reindex");
+    shown(&["status", bank], &|out| out.contains(" for reindex, which"));
     name("none");
     shown(&["status", bank], &|out| {
         !out.contains("which is a background service")
