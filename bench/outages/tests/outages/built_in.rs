@@ -333,6 +333,15 @@ fn each_outage_of_a_slow_api_opens_the_circuit_soon_also_on_busy_nodes() {
     }
 }
 
+/// So many failures do look like an onset, and an opening would stop the fleet for the minute.
+#[test]
+fn a_sudden_failure_of_half_of_all_calls_is_no_worse_than_with_local_breakers() {
+    let mut scenario = named("shard").with(|s| s.during = Fault::Requests(0.45));
+    (scenario.parameters.expiry, scenario.parameters.length) = (60.0, 30.0);
+    let compared = compare_at(FeatureLevel::NEWEST, 8, &scenario);
+    assert!(compared.brama.good >= compared.local.good, "{compared:?}");
+}
+
 /// Five failures in a row open the circuit in a few runs, before any rate is known.
 #[test]
 fn a_partial_failure_is_not_taken_for_the_onset_of_an_outage() {
