@@ -59,6 +59,9 @@ struct Load {
     /// After the day, make no calls for so many seconds, and then all again
     #[arg(long, value_name = "SECONDS")]
     silence: Option<u64>,
+    /// Nodes of Brama that serve clients beside its three voters
+    #[arg(long, default_value_t = 0)]
+    learners: u8,
     /// After the day, kill the leader of Brama
     #[arg(long)]
     kill_leader: bool,

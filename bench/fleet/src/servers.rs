@@ -25,7 +25,7 @@ impl Drop for Process {
 
 pub(crate) enum Servers {
     None,
-    /// Three nodes.
+    /// Three voters, and the learners.
     Brama(Cluster),
     /// One server, without a replica and without a disk.
     Redis(Process, Port),
@@ -51,20 +51,26 @@ impl Servers {
     pub(crate) fn pids(&self) -> Vec<u32> {
         match self {
             Self::None => Vec::new(),
-            Self::Brama(cluster) => (0..3).filter_map(|i| cluster.node(i).pid()).collect(),
+            Self::Brama(cluster) => (0..cluster.endpoints().len())
+                .filter_map(|i| cluster.node(i).pid())
+                .collect(),
             Self::Redis(process, _) => vec![process.0.id()],
         }
     }
 }
 
 fn start_brama(kind: Kind, load: &Load) -> anyhow::Result<Servers> {
-    let cluster = Cluster::start(&Options {
+    let options = Options {
         binary: processes::find_binary()?,
         nodes: 3,
         election_timeout: ElectionTimeout::Production,
         file: String::new(),
         join: Vec::new(),
-    });
+    };
+    let mut cluster = Cluster::start(&options);
+    for _ in 0..load.learners {
+        cluster.add_learner(&options);
+    }
     let expiry = format!("--expiry={}s", load.expiry);
     brama(
         &cluster,

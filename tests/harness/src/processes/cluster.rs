@@ -35,15 +35,25 @@ pub struct Options {
     pub join: Vec<SocketAddr>,
 }
 
+impl Options {
+    /// Writes the configuration of a node.
+    fn node(&self, spec: NodeSpec, origin: &Origin) -> Node {
+        let mut file = self.file.parse().expect("a valid file");
+        self.election_timeout.apply(&mut file);
+        spec.write_config(origin, &file).expect("a file");
+        Node::new(self.binary.clone(), spec)
+    }
+}
+
 /// Nodes with temporary data, each a process of `brama serve`. Dropping it kills them. The indexes
 /// of nodes begin with 0, their ids with 1.
 #[derive(Debug)]
 pub struct Cluster {
     nodes: Vec<Node>,
-    _ports: Vec<[Port; 2]>,
+    ports: Vec<[Port; 2]>,
     runtime: Runtime,
     /// Removed after the nodes have ended.
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 /// All methods panic if what they need does not happen in time.
@@ -74,19 +84,25 @@ impl Cluster {
             [] => Origin::members(&specs),
             seeds => Origin::Join(seeds.to_vec()),
         };
-        let mut file = options.file.parse().expect("a valid file");
-        options.election_timeout.apply(&mut file);
-        let node = |spec: NodeSpec| {
-            spec.write_config(&origin, &file).expect("a file");
-            Node::new(options.binary.clone(), spec)
-        };
+        let node = |spec| options.node(spec, &origin);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         Self {
             nodes: specs.into_iter().map(node).collect(),
-            _ports: ports,
+            ports,
             runtime: runtime.expect("a runtime"),
-            _folder: folder,
+            folder,
         }
+    }
+
+    /// Starts another node as a learner, and waits until it follows the leader.
+    pub fn add_learner(&mut self, options: &Options) {
+        let id = self.nodes.len() as u64 + 1;
+        let (spec, ports) = NodeSpec::on_loopback(id, self.folder.path()).expect("free ports");
+        let origin = Origin::join(self.nodes.iter().map(|node| &node.spec));
+        self.nodes.push(options.node(spec, &origin));
+        self.ports.push(ports);
+        self.start_node(self.nodes.len() - 1);
+        self.wait_until_ready();
     }
 
     /// Waits until all running nodes follow the same leader.
