@@ -74,8 +74,8 @@ pub(crate) struct News {
     pub(crate) changes_view: bool,
     /// The sessions of the clients that were just suspended, or whose suspension was extended.
     pub(crate) suspended: HashSet<u128>,
-    /// Whether the circuit of a large fleet has a run of failures.
-    pub(crate) has_run: bool,
+    /// The length of the run of failures, if the circuit has a large fleet.
+    pub(crate) run: u32,
     /// Whether a call has failed, or the state has changed.
     pub(crate) has_trouble: bool,
 }
@@ -207,7 +207,7 @@ impl Feed {
         // was one, because the view says whether to report the next success at once.
         if event.is_report() {
             news.changes_view |= !self.samples_calls() && (had_run || event.failure_count > 0);
-            news.has_run = self.is_large && event.failure_count > 0;
+            news.run = if self.is_large { event.failure_count } else { 0 };
             return;
         }
         match (event.kind, event.subkind) {

@@ -37,7 +37,7 @@ use crate::memory::{MemoryFull, MemoryLimit, Reservation};
 use crate::shares::{Reported, Shares};
 use crate::view::{self, Context, Known, View, Wanted};
 use crate::watcher::{Deliver, Marks, Watched, Watcher};
-use crate::{LocalState, call_window, sampling};
+use crate::{LocalState, call_window, sampling, spread};
 
 /// The most events that are read at once. The state is locked while they are read.
 const EVENT_PAGE: usize = 256;
@@ -260,6 +260,11 @@ impl Feeds {
         self.shares.flood_share
     }
 
+    /// The [spread of the cluster](spread::of_cluster), as of the last tick.
+    pub(crate) fn spread(&self) -> f64 {
+        self.shares.spread
+    }
+
     /// Whether any circuit is calm and not adaptive.
     pub(crate) fn has_calm(&self) -> bool {
         self.calm.has_plain()
@@ -332,8 +337,12 @@ impl Feeds {
             if admitted != told {
                 set_admitted(&mut self.shedding, &name, admitted.clone());
             }
-            self.has_trouble |=
-                news.changes_view || news.has_run || admitted != told || !news.suspended.is_empty();
+            // In a large cluster, the stray failures of all nodes would end most aligned delays.
+            let stray_failures = u32::from(self.shares.spread > 1.0);
+            self.has_trouble |= news.changes_view
+                || news.run > stray_failures
+                || admitted != told
+                || !news.suspended.is_empty();
             // A failure or a new state ends a calm. Some streams learn that first and the others a
             // moment later, unless all need a new view anyway. `calm.end` drops that delay.
             if news.has_trouble {
@@ -356,7 +365,7 @@ impl Feeds {
             {
                 self.strain(&name, now);
             }
-            if news.has_run && replica.read(|machine| machine.waits_since(&name)).is_some() {
+            if news.run > 0 && replica.read(|machine| machine.waits_since(&name)).is_some() {
                 self.waiting.entry(name).or_default();
             }
         }
@@ -649,6 +658,8 @@ impl Feeds {
                 syncing: regular.filter(|_| stream.is_none()),
             };
             let has_changed = self.shares.count(name, &reported, now);
+            let totals = || replica.read(|machine| machine.health(name).map(CircuitHealth::totals));
+            self.shares.count_spread(item, totals, now);
             // Wake the stream if its client samples over twice as much as it should, or does not
             // know of the calm yet. One view costs less than the needless samples until the next
             // heartbeat.
@@ -691,6 +702,7 @@ impl Feeds {
     /// `is_stalled` says that the cluster answers slowly or not at all. Clients then report fewer
     /// calls than they make, so no share may rise.
     pub(crate) fn tick(&mut self, replica: &impl LocalState, keep: Duration, is_stalled: bool, now: Instant) {
+        self.shares.spread = spread::of_cluster(replica.nodes());
         self.forget_views();
         for (id, index) in self.suspended.drain() {
             if let Some(watcher) = self.streams.get_mut(&id) {

@@ -14,6 +14,11 @@
 //! it. Each quiet report restarts the delay of its group, up to 250 ms in all. This *extra time*
 //! does not delay an opening. A failure on this node is urgent, and takes the group along. After a
 //! failure on another node, [`Group::hurry`] ends the extra time.
+//!
+//! In a cluster of more than three nodes, a long delay is *aligned*: it ends at the same moment on
+//! all nodes, so that their groups share log entries. Each of these nodes has few samples, so no
+//! failure of its own may come to take the group along. [`Group::hurry`] therefore ends an aligned
+//! delay at once.
 
 use std::time::Duration;
 
@@ -86,6 +91,8 @@ pub struct Report {
     pub delay: Duration,
     /// Whether the report is quiet, and so can wait for longer than `delay`.
     pub is_quiet: bool,
+    /// Whether `delay` is aligned with that of other nodes.
+    pub is_aligned: bool,
 }
 
 /// A report that waits for its log entry.
@@ -137,6 +144,10 @@ impl<C> Group<C> {
         {
             self.due_at = self.due_at.min(now + report.delay);
         }
+        let is_aligned = report.is_aligned;
+        if is_aligned {
+            self.due_at = self.due_at.min(now);
+        }
         if report.priority == Priority::Urgent || self.bytes >= MAX_GROUP_BYTES {
             self.latest_at = now;
         } else if !report.is_quiet {
@@ -144,7 +155,7 @@ impl<C> Group<C> {
         }
         self.proposes_at = self.latest_at.min(now + report.delay);
         self.reports.push(queued);
-        if self.reports.len() >= MAX_QUIET_REPORTS {
+        if self.reports.len() >= MAX_QUIET_REPORTS && !is_aligned {
             self.hurry();
         }
     }
@@ -161,7 +172,7 @@ impl<C> Group<C> {
     }
 
     /// Ends the extra time of quiet reports. The group is then proposed when the delay of its first
-    /// report is over.
+    /// report is over, or at once if it has an aligned one.
     pub fn hurry(&mut self) {
         self.latest_at = self.latest_at.min(self.due_at);
         self.proposes_at = self.proposes_at.min(self.latest_at);

@@ -17,6 +17,7 @@
 //! | the *pace* of reports and heartbeats | `pace` |
 //! | *urgent* and *quiet* reports, and how long they wait | `group` |
 //! | the *share* of the calls that are sampled, and a *flood* of samples | `sampling`, `shares` |
+//! | the *spread* of one budget over more than three nodes | `spread` |
 //! | a *calm* circuit, which needs few samples or none | `calm` |
 //! | a *strained* window of calls | `call_window` |
 //!
@@ -51,6 +52,7 @@ mod memory;
 mod pace;
 mod sampling;
 mod shares;
+mod spread;
 mod stream;
 mod view;
 mod watcher;

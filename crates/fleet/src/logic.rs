@@ -40,6 +40,8 @@ pub trait LocalState {
     fn read<T>(&self, read: impl FnOnce(&Machine) -> T) -> T;
     /// The cluster time by the clock of this node.
     fn now(&self) -> ClusterTime;
+    /// The number of nodes in the cluster, with its learners.
+    fn nodes(&self) -> usize;
 }
 
 /// The pace, the shares and the views for the clients of one node.
@@ -121,7 +123,7 @@ impl<S: LocalState> FleetLogic<S> {
         // `crowd` has the numbers of clients and streams. `flood_share` is the cap on all shares
         // while too many samples arrive. The clients of calm circuits can report less often.
         (pace.crowd, pace.flood_share) = (feeds.crowd(), feeds.flood_share());
-        pace.has_calm = feeds.has_calm();
+        (pace.has_calm, pace.spread) = (feeds.has_calm(), feeds.spread());
         result
     }
 
@@ -162,11 +164,13 @@ impl<S: LocalState> FleetLogic<S> {
                 item.details.get_or_insert_default().shares_events = true;
             }
         }
+        let aligned = self.pace.lock().aligned(delay, || self.replica.now());
         Report {
             batch,
             options,
             priority,
-            delay,
+            delay: aligned.unwrap_or(delay),
+            is_aligned: aligned.is_some(),
             is_quiet,
         }
     }

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use brama_core::ClusterTime;
 use brama_core::command::ReportBatch;
 use brama_proto::v1;
 
@@ -111,6 +112,8 @@ pub(crate) struct Pace {
     pub(crate) flood_share: f64,
     /// Whether any circuit is [calm](crate::calm) and not adaptive.
     pub(crate) has_calm: bool,
+    /// The [spread of the cluster](crate::spread::of_cluster).
+    pub(crate) spread: f64,
     /// How many reports a second arrive that the node may delay, as a moving average.
     reports: Rate,
     /// How many of these reports a second have samples, as a moving average.
@@ -128,6 +131,7 @@ impl Pace {
             crowd: Crowd::default(),
             flood_share: 1.0,
             has_calm: false,
+            spread: 1.0,
             reports: rate,
             samples: rate,
             flood_until: now,
@@ -149,7 +153,7 @@ impl Pace {
         if has_samples {
             self.samples.add(1.0, now);
             // The sum is the node's budget of samples a second for all circuits. More is a flood.
-            if self.samples.at(now) > BUSY_SAMPLES + QUIET_SAMPLES {
+            if self.samples.at(now) * self.spread > BUSY_SAMPLES + QUIET_SAMPLES {
                 self.flood_until = now + FLOOD_TIME;
             }
         }
@@ -160,10 +164,24 @@ impl Pace {
         }
         // `delay = min(DELAY_STEP * (reports a second + clients), MAX_DELAY)`: the busier the node
         // is, the more reports share a log entry.
-        match self.reports.at(now) {
+        match self.reports.at(now) * self.spread {
             rate if rate < MIN_DELAYED_RATE => Duration::ZERO,
-            rate => DELAY_STEP.mul_f64(rate + self.reporters() as f64).min(MAX_DELAY),
+            rate => DELAY_STEP
+                .mul_f64(rate + self.reporters() as f64 * self.spread)
+                .min(MAX_DELAY),
         }
+    }
+
+    /// Shortens a long delay, so that it ends at a multiple of [`MAX_DELAY`] in the cluster's time.
+    /// The nodes of a large cluster then propose their groups at the same moments, and the groups
+    /// share log entries. Each entry costs every node a message and a write to its disk.
+    /// `None`: the delay is short, or the cluster small.
+    pub(crate) fn aligned(&self, delay: Duration, now: impl FnOnce() -> ClusterTime) -> Option<Duration> {
+        if self.spread == 1.0 || delay < MAX_DELAY {
+            return None;
+        }
+        let ends_at = u128::from(now().as_micros()) + delay.as_micros();
+        Some(delay - Duration::from_micros((ends_at % MAX_DELAY.as_micros()) as u64))
     }
 
     /// Counts how long the cluster took to answer a report.
@@ -304,6 +322,22 @@ mod tests {
             (pace.of_stream(0, now).report_ms, pace.message(now).report_ms),
             (10_000, 4800)
         );
+    }
+
+    #[test]
+    fn only_the_nodes_of_a_large_cluster_end_their_delays_together() {
+        let ends_at_ms = |(spread, now_ms, delay_ms): (f64, u64, u64)| {
+            let pace = Pace {
+                spread,
+                ..Pace::new(Instant::now())
+            };
+            let now = || ClusterTime::from_micros(now_ms * 1000);
+            Some(now_ms + pace.aligned(Duration::from_millis(delay_ms), now)?.as_millis() as u64)
+        };
+        let long = [(4.0, 700, 100), (4.0, 730, 100), (4.0, 799, 100), (4.0, 730, 250)];
+        assert_eq!(long.map(ends_at_ms), [800, 800, 800, 900].map(Some));
+        let others = [(1.0, 730, 100), (4.0, 730, 40), (4.0, 730, 0)];
+        assert_eq!(others.map(ends_at_ms), [None; 3]);
     }
 
     #[test]

@@ -13,6 +13,10 @@
 //! calls than it wants samples, and a *busy* one has more. The two kinds have separate budgets, so
 //! a busy circuit never lowers the share of a quiet one.
 //!
+//! These numbers are for a cluster of up to three nodes. In a larger one, a node multiplies the
+//! calls and the clients of a circuit by its [spread](crate::spread), and so chooses the share that
+//! one of three nodes would.
+//!
 //! [`Shares::tick`] adapts the shares four times a second. In a *flood*, a circuit suddenly gets
 //! far more samples than it wants. [`Shares::count`] then lowers its share without waiting for the
 //! tick.
@@ -24,11 +28,13 @@ use tokio::time::Instant;
 
 use brama_core::CircuitName;
 use brama_core::command::ReportItem;
+use brama_core::report::Totals;
 use brama_proto::view::{Sampling, wanted_samples};
 
 use crate::call_rate::{CallRate, MEMORY};
 use crate::clients::ClientId;
 use crate::sampling::{self, BUSY_SAMPLES, QUIET_SAMPLES, Rate};
+use crate::spread::Spread;
 use crate::{SAVING_STREAMS, SMALL_FLEET, TICK};
 
 /// A circuit with fewer calls a second is removed from [`Shares`], unless it has syncing clients.
@@ -59,6 +65,8 @@ pub(crate) struct Shares {
     /// A cap on the shares of all circuits, which applies while the whole node gets too many
     /// samples. It is below 1 only with very many circuits.
     pub(crate) flood_share: f64,
+    /// The [spread of the cluster](crate::spread::of_cluster).
+    pub(crate) spread: f64,
 }
 
 /// What clients report of one circuit to this node.
@@ -68,6 +76,8 @@ struct Load {
     calls: CallRate,
     /// How many items with samples arrive in a second.
     samples: Rate,
+    /// This node's part of the calls. Only a cluster of more than three nodes measures it.
+    spread: Spread,
     /// When the first report came.
     since: Instant,
     /// The current share.
@@ -98,9 +108,10 @@ pub(crate) struct Reported {
 impl Load {
     /// The samples a second that the circuit wants. `syncing` is the number of all syncing clients
     /// of this node. It replaces the circuit's own count if the circuit's list of them is full.
-    fn wanted_samples(&self, syncing: usize) -> f64 {
+    fn wanted_samples(&self, syncing: usize, spread: f64) -> f64 {
         let known = self.syncing.len();
-        wanted_samples(self.streams + if known > SMALL_FLEET { syncing } else { known })
+        let clients = self.streams + if known > SMALL_FLEET { syncing } else { known };
+        wanted_samples((clients as f64 * spread) as usize)
     }
 
     /// Notes the report of a syncing client. Returns whether the list of these clients has grown.
@@ -123,6 +134,7 @@ impl Shares {
             circuits: HashMap::new(),
             busy_limit: BUSY_SAMPLES,
             flood_share: 1.0,
+            spread: 1.0,
         }
     }
 
@@ -138,7 +150,8 @@ impl Shares {
 
     /// Whether a circuit gets at least [`SPARE_SAMPLES`] items with samples a second.
     pub(crate) fn has_spare_samples(&self, name: &CircuitName, now: Instant) -> bool {
-        (self.circuits.get(name)).is_some_and(|load| load.samples.at(now) >= SPARE_SAMPLES)
+        (self.circuits.get(name))
+            .is_some_and(|load| load.samples.at(now) * load.spread.at(self.spread, now) >= SPARE_SAMPLES)
     }
 
     /// The calls a second of a circuit.
@@ -173,11 +186,27 @@ impl Shares {
         load.flat_map(|load| &load.syncing).map(|(client, _)| *client)
     }
 
+    /// Counts an item for the spread of its circuit. `totals` reads the circuit's replicated totals.
+    pub(crate) fn count_spread(
+        &mut self,
+        item: &ReportItem,
+        totals: impl FnOnce() -> Option<Totals>,
+        now: Instant,
+    ) {
+        if self.spread > 1.0
+            && let Some(load) = self.circuits.get_mut(&item.name)
+            && let Some(totals) = totals()
+        {
+            load.spread.count(&item.summary, totals, now);
+        }
+    }
+
     /// Counts an item of a registered circuit. Returns whether its share or its clients changed.
     pub(crate) fn count(&mut self, name: &CircuitName, item: &Reported, now: Instant) -> bool {
         let load = self.circuits.entry(name.clone()).or_insert_with(|| Load {
             calls: CallRate::new(now),
             samples: Rate::new(MEMORY, now),
+            spread: Spread::new(now),
             since: now,
             sampling: Sampling::ALL,
             streams: 0,
@@ -197,12 +226,13 @@ impl Shares {
         // Look for a flood by the calls of this tick alone. When a fleet begins to call, the moving
         // average needs seconds to reach the new rate.
         let calls = load.calls_in_tick / TICK.as_secs_f64();
-        let samples = load.wanted_samples(0).min(self.busy_limit);
-        let is_flood = calls * load.sampling.share > 4.0 * samples;
+        let spread = load.spread.at(self.spread, now);
+        let samples = load.wanted_samples(0, spread).min(self.busy_limit);
+        let is_flood = calls * spread * load.sampling.share > 4.0 * samples;
         if is_flood {
             load.calls.recent.raise_to(calls, now);
         }
-        (is_flood && load.sampling.update(load.calls.recent.at(now), samples)) || has_new_client
+        (is_flood && load.sampling.update(load.calls.recent.at(now) * spread, samples)) || has_new_client
     }
 
     /// Adapts the shares to the calls a second. Returns the circuits whose shares or clients have
@@ -222,7 +252,11 @@ impl Shares {
     ) -> Vec<CircuitName> {
         let (mut quiet, mut busy) = (Vec::new(), Vec::new());
         for load in self.circuits.values() {
-            match (load.calls.recent.at(now), load.wanted_samples(syncing)) {
+            let spread = load.spread.at(self.spread, now);
+            match (
+                load.calls.recent.at(now) * spread,
+                load.wanted_samples(syncing, spread),
+            ) {
                 (calls, wanted) if calls <= wanted => quiet.push(calls),
                 (_, wanted) => busy.push(wanted),
             }
@@ -233,12 +267,15 @@ impl Shares {
         let busy_limit = sampling::fair_limit(busy, BUSY_SAMPLES);
         let (mut changed, mut rates) = (Vec::new(), Vec::new());
         self.circuits.retain(|name, load| {
-            let wanted = load.wanted_samples(syncing);
-            let is_quiet = load.calls.recent.at(now) <= wanted;
+            let spread = load.spread.at(self.spread, now);
+            let wanted = load.wanted_samples(syncing, spread);
+            let is_quiet = load.calls.recent.at(now) * spread <= wanted;
             let samples = wanted.min(if is_quiet { quiet_limit } else { busy_limit });
             if is_stalled && load.sampling.share < 1.0 {
                 // Assume at least the calls for which the current share is right.
-                load.calls.recent.raise_to(samples / load.sampling.share, now);
+                load.calls
+                    .recent
+                    .raise_to(samples / load.sampling.share / spread, now);
             }
             let (calls, clients) = (load.calls.recent.at(now), load.syncing.len());
             load.syncing.retain(|(_, at)| now < *at + keep);
@@ -246,9 +283,9 @@ impl Shares {
             // average, which changes less often.
             let steady = load.calls.tick(load.sampling.share, now);
             let estimate = if load.streams >= SAVING_STREAMS {
-                (steady - RATE_MARGIN).max(0.0)
+                (steady * spread - RATE_MARGIN).max(0.0)
             } else {
-                calls
+                calls * spread
             };
             // `update` sets the share to `samples / estimate`, unless the change is so small that
             // it may be noise.
@@ -256,7 +293,7 @@ impl Shares {
                 changed.push(name.clone());
             }
             (load.calls_in_tick, load.samples_in_tick) = (0.0, 0);
-            rates.push((calls, load.sampling.share));
+            rates.push((calls * spread, load.sampling.share));
             calls >= MIN_RATE || !load.syncing.is_empty()
         });
         (self.busy_limit, self.flood_share) = (busy_limit, sampling::flood_share(&rates));
@@ -337,6 +374,46 @@ mod tests {
         });
         let is_near = |ratio| (0.95..1.5).contains(ratio);
         assert!(ratios.iter().all(is_near), "{ratios:?}");
+    }
+
+    /// The samples a second that one of `nodes` nodes gets of a circuit with 2,400 calls a second.
+    /// It has this `part` of the calls. `stated` calls a second reach the replicated totals.
+    fn samples_of_node(nodes: usize, part: f64, stated: u64) -> f64 {
+        let (mut shares, mut now) = (Shares::new(), Instant::now());
+        shares.spread = crate::spread::of_cluster(nodes);
+        let (mut totals, calls) = (Totals::default(), 600.0 * part);
+        let mut item = ReportItem::new(name(0), Default::default());
+        item.summary.successes = calls as u64;
+        for _ in 0..160 {
+            now += TICK;
+            totals.successes += stated / 4;
+            shares.count(
+                &name(0),
+                &Reported {
+                    streams: 500,
+                    ..sampled(calls)
+                },
+                now,
+            );
+            shares.count_spread(&item, || Some(totals), now);
+            shares.tick(0, TICK, false, now);
+        }
+        4.0 * calls * shares.sampling(&name(0)).share
+    }
+
+    #[test]
+    fn a_cluster_of_any_size_has_the_samples_of_three_nodes() {
+        // Each node of three wants 32, and a share is kept while it is off by under 30 %.
+        let is_near = |samples: f64, wanted: f64| (0.7..1.35).contains(&(samples / wanted));
+        for (nodes, in_use) in [(3, 3.0), (5, 5.0), (12, 12.0), (12, 6.0), (12, 3.0), (30, 30.0)] {
+            let samples = in_use * samples_of_node(nodes, 1.0 / in_use, 2400);
+            assert!(is_near(samples, 96.0), "{in_use} of {nodes}: {samples}");
+        }
+        // A fleet on one node has what it would have in a cluster of three.
+        assert!(is_near(samples_of_node(12, 1.0, 2400), 32.0));
+        // Another node's client states calls that it has not made.
+        assert!(is_near(samples_of_node(12, 1.0 / 3.0, 1 << 40), 8.0));
+        assert!(is_near(samples_of_node(3, 1.0 / 3.0, 1 << 40), 32.0));
     }
 
     #[test]

@@ -40,6 +40,10 @@ impl LocalState for State {
     fn now(&self) -> ClusterTime {
         self.0.1.get()
     }
+
+    fn nodes(&self) -> usize {
+        super::NODES
+    }
 }
 
 pub(super) struct Entry {

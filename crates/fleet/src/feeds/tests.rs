@@ -41,6 +41,10 @@ impl LocalState for Node {
     fn now(&self) -> ClusterTime {
         TIME
     }
+
+    fn nodes(&self) -> usize {
+        3
+    }
 }
 
 impl Node {

@@ -41,6 +41,10 @@ impl LocalState for Local {
     fn now(&self) -> ClusterTime {
         self.0.now()
     }
+
+    fn nodes(&self) -> usize {
+        self.0.status().members.len()
+    }
 }
 
 /// Lets the logic wake a task.

@@ -180,6 +180,7 @@ mod tests {
             priority,
             delay,
             is_quiet: false,
+            is_aligned: false,
         }
     }
 
@@ -216,6 +217,28 @@ mod tests {
         })
         .await;
         assert_eq!(*groups.lock(), [[Priority::Sampled], [Priority::Urgent]]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_aligned_delay_ends_at_once_for_a_run_but_not_for_a_crowd() {
+        for (failure_ms, expected) in [(20, 20), (1000, 100)] {
+            let crowd = |ms, queue: &ReportQueue| {
+                for _ in (0..50).filter(|_| ms == 0) {
+                    let report = report(Priority::Sampled, 2 * MIN_TIME, Duration::from_millis(100));
+                    queue
+                        .propose(Report {
+                            is_aligned: true,
+                            ..report
+                        })
+                        .now_or_never();
+                }
+                if ms == failure_ms {
+                    queue.hurry.0.notify_one();
+                }
+                None
+            };
+            assert_eq!(first_proposal_ms(crowd).await, expected);
+        }
     }
 
     /// When the first group is proposed, in milliseconds. `next` runs every 20 ms, and can add a

@@ -19,7 +19,7 @@ use brama_core::controller::decision::Action;
 use brama_core::controller::memory::ClientId;
 use brama_core::{CircuitName, ClusterTime, Machine};
 use brama_proto::convert::division_text;
-use brama_raft::{ProposeError, Replica};
+use brama_raft::{ProposeError, Replica, Role};
 
 use self::reasons::Reasons;
 use crate::server::blocking;
@@ -27,6 +27,9 @@ use crate::server::blocking;
 /// The time between two feedings on a follower. The state machine keeps the observations of that
 /// time for 160,000 report items a second.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
+/// The time between two evaluations on a learner. It cannot lead before it is promoted, and an
+/// evaluation reads all clients of a circuit.
+const LEARNER_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest time for which the answer to a report waits for a decision. The numbers of the
 /// leader's controller can differ, so the decision may never come.
 const MAX_ANSWER_DELAY: Duration = Duration::from_millis(200);
@@ -172,11 +175,17 @@ impl Control {
     /// Keeps the controller of a follower current, and drops its decisions. Never returns.
     pub(crate) async fn follow(&self) {
         let mut applied = self.replica.applied();
+        let mut evaluates_at = Instant::now();
         loop {
             applied.mark_unchanged();
-            for circuit in self.with(Controller::due) {
-                self.decide(circuit);
-                tokio::task::consume_budget().await;
+            if evaluates_at <= Instant::now() {
+                for circuit in self.with(Controller::due) {
+                    self.decide(circuit);
+                    tokio::task::consume_budget().await;
+                }
+                if self.replica.status().role == Role::Learner {
+                    evaluates_at = Instant::now() + LEARNER_INTERVAL;
+                }
             }
             tokio::time::sleep(FOLLOW_INTERVAL).await;
             if self.next_due().is_none() {
