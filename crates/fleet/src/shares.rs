@@ -186,7 +186,7 @@ impl Shares {
         load.flat_map(|load| &load.syncing).map(|(client, _)| *client)
     }
 
-    /// Counts an item for the spread of its circuit. `totals` reads the circuit's replicated totals.
+    /// Counts an item for the spread of its circuit. `totals` reads the replicated totals.
     pub(crate) fn count_spread(
         &mut self,
         item: &ReportItem,
