@@ -12,7 +12,7 @@ use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -29,6 +29,7 @@ use brama_tls::Identity;
 pub use self::isolated::Isolated;
 pub use self::peer_port::MAX_PORT_DESCRIPTORS;
 pub use self::secure::SecureSystem;
+use crate::network::inbound::CountedConnection;
 pub use crate::storage::log_store::{LogWriter, WriteGroup};
 use crate::storage::threads::{SystemThreads, Threads};
 
@@ -160,24 +161,36 @@ async fn accept_http2(
     tokio::time::timeout(PREFACE_TIMEOUT, preface).await.ok()??;
     let permit = permits.try_acquire_owned().ok()?;
     Some(Ok(PeerStream {
-        stream: Box::new(stream),
-        certificate: PeerCertificate::default(),
         _permit: Some(permit),
+        ..PeerStream::new(stream)
     }))
 }
 
 /// A connection from another node.
 pub struct PeerStream {
     stream: Box<dyn Duplex>,
-    certificate: PeerCertificate,
+    certificate: Option<Arc<Identity>>,
+    counted: Arc<OnceLock<CountedConnection>>,
     /// Counts towards the limit of the port. `None` in the simulation.
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-/// To whom the certificate of a connection belongs. `None`: it has none, because the connection is
-/// not encrypted.
-#[derive(Clone, Debug, Default)]
-pub struct PeerCertificate(pub(crate) Option<Arc<Identity>>);
+/// What a request knows about its connection.
+#[derive(Clone, Debug)]
+pub struct PeerConnection {
+    /// To whom its certificate belongs. `None`: it has none, because it is not encrypted.
+    pub(crate) certificate: Option<Arc<Identity>>,
+    counted: Weak<OnceLock<CountedConnection>>,
+}
+
+impl PeerConnection {
+    /// Keeps the result of `count` until the connection closes. Only the first call has an effect.
+    pub(crate) fn count_once(&self, count: impl FnOnce() -> CountedConnection) {
+        if let Some(counted) = self.counted.upgrade() {
+            counted.get_or_init(count);
+        }
+    }
+}
 
 trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
@@ -187,17 +200,21 @@ impl PeerStream {
     pub fn new(stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static) -> Self {
         Self {
             stream: Box::new(stream),
-            certificate: PeerCertificate::default(),
+            certificate: None,
+            counted: Arc::default(),
             _permit: None,
         }
     }
 }
 
 impl Connected for PeerStream {
-    type ConnectInfo = PeerCertificate;
+    type ConnectInfo = PeerConnection;
 
-    fn connect_info(&self) -> PeerCertificate {
-        self.certificate.clone()
+    fn connect_info(&self) -> PeerConnection {
+        PeerConnection {
+            certificate: self.certificate.clone(),
+            counted: Arc::downgrade(&self.counted),
+        }
     }
 }
 

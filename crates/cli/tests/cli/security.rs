@@ -6,6 +6,7 @@ mod certificates;
 mod defaults;
 mod disasters;
 mod expiring_tokens;
+mod failover;
 mod monitor;
 mod operations;
 mod policy_files;

@@ -126,6 +126,21 @@ pub struct VoteResponse {
     #[prost(message, optional, tag = "3")]
     pub last_log_id: ::core::option::Option<LogId>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeaderViewRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeaderViewResponse {
+    #[prost(message, optional, tag = "1")]
+    pub vote: ::core::option::Option<Vote>,
+    /// The leader of that vote has closed its connections to the callee, and refuses new ones.
+    #[prost(bool, tag = "2")]
+    pub leader_is_gone: bool,
+    #[prost(message, optional, tag = "3")]
+    pub last_log_id: ::core::option::Option<LogId>,
+    /// Whether the callee stands for elections. One with a full disk does not.
+    #[prost(bool, tag = "4")]
+    pub may_lead: bool,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AppendRequest {
     #[prost(message, optional, tag = "1")]
@@ -806,6 +821,31 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("brama.internal.v1.Peer", "Fitness"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns whether the callee takes its leader for gone. Changes nothing on the callee.
+        pub async fn leader_view(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LeaderViewRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LeaderViewResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/brama.internal.v1.Peer/LeaderView",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("brama.internal.v1.Peer", "LeaderView"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -886,6 +926,14 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::FitnessRequest>,
         ) -> std::result::Result<tonic::Response<super::FitnessResponse>, tonic::Status>;
+        /// Returns whether the callee takes its leader for gone. Changes nothing on the callee.
+        async fn leader_view(
+            &self,
+            request: tonic::Request<super::LeaderViewRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LeaderViewResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct PeerServer<T> {
@@ -1388,6 +1436,49 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FitnessSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/brama.internal.v1.Peer/LeaderView" => {
+                    #[allow(non_camel_case_types)]
+                    struct LeaderViewSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::LeaderViewRequest>
+                    for LeaderViewSvc<T> {
+                        type Response = super::LeaderViewResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LeaderViewRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::leader_view(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LeaderViewSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

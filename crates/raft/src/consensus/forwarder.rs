@@ -34,6 +34,8 @@ const MAX_GROUP: usize = 2048;
 /// A message with more bytes of commands is sent.
 const MAX_GROUP_BYTES: usize = 256 * 1024;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Pause after a stream could not be opened. A new leader ends it.
+const REOPEN_PAUSE: Duration = Duration::from_millis(50);
 
 /// Why a forwarded request has no result.
 #[derive(Debug, Clone)]
@@ -204,7 +206,7 @@ impl ForwarderTask {
             while let Ok(request) = self.requests.try_recv() {
                 request.fail(&ForwardError::NotLeader);
             }
-            tokio::time::sleep(Duration::from_millis(50)).await;
+            let _ = tokio::time::timeout(REOPEN_PAUSE, self.leader.changed()).await;
             return !self.stop.is_cancelled();
         };
         let mut responses = responses.into_inner();

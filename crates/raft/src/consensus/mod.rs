@@ -8,6 +8,7 @@ pub(crate) mod batcher;
 pub(crate) mod check_quorum;
 pub(crate) mod clock_offset;
 pub(crate) mod commit_delay;
+pub(crate) mod early_election;
 pub(crate) mod feature_level;
 pub(crate) mod forward_counters;
 pub(crate) mod forwarder;

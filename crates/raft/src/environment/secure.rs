@@ -12,8 +12,8 @@ use tonic::transport::{Channel, Endpoint};
 use brama_tls::{Accepted, NodeTls, Stream};
 
 use super::{
-    BoxFuture, Environment, Incoming, LogWriter, MAX_PORT_DESCRIPTORS, PREFACE_TIMEOUT, PeerCertificate,
-    PeerStream, System, accept_http2, dns_cache, peer_port,
+    BoxFuture, Environment, Incoming, LogWriter, MAX_PORT_DESCRIPTORS, PREFACE_TIMEOUT, PeerStream, System,
+    accept_http2, dns_cache, peer_port,
 };
 
 /// As [`System`], but nodes prove with certificates who they are, and their connections are
@@ -97,9 +97,9 @@ async fn accept(
     match (stream, identity) {
         (Stream::Plain(stream), _) => accept_http2(Ok(stream), permits).await,
         (stream, Some(identity)) => Some(Ok(PeerStream {
-            stream: Box::new(stream),
-            certificate: PeerCertificate(Some(identity.into())),
+            certificate: Some(identity.into()),
             _permit: Some(permits.try_acquire_owned().ok()?),
+            ..PeerStream::new(stream)
         })),
         (_, None) => {
             tracing::warn!(

@@ -23,6 +23,10 @@ pub(crate) const MAX_PEER_MESSAGE_BYTES: usize = 256 * 1024 * 1024;
 /// TCP and TLS need two round trips. The kernel would repeat a lost SYN only after a second.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(900);
 
+/// An unreachable node costs its leader ten connection attempts a second, and is found within this
+/// time when it is back.
+pub(crate) const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
+
 /// Each kind of traffic has its own connection, because HTTP/2 shares one flow-control window among
 /// all streams of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

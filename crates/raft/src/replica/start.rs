@@ -19,6 +19,7 @@ use super::{Parts, Replica};
 use crate::cluster_clock::ClusterClock;
 use crate::consensus::batcher::{Batcher, BatcherTask};
 use crate::consensus::clock_offset;
+use crate::consensus::early_election::EarlyElection;
 use crate::consensus::feature_level::FeatureLevels;
 use crate::consensus::forward_counters::ForwardCounters;
 use crate::consensus::forwarder::{Forwarder, ForwarderTask};
@@ -40,6 +41,7 @@ use crate::errors::StartError;
 use crate::membership::bootstrap::Bootstrap;
 use crate::membership::changes::ClusterAdmin;
 use crate::membership::peer_discovery::PeerDiscovery;
+use crate::network::inbound::InboundConnections;
 use crate::network::peers::{MAX_PEER_MESSAGE_BYTES, Peers};
 use crate::options::{Options, raft_config};
 use crate::rpc::forwarded_requests::ForwardedRequests;
@@ -172,6 +174,14 @@ async fn start_parts(options: Options) -> Result<Replica, StartError> {
     };
     let read_timeout = node.options.timing.election_max;
     let reads = read_index::run(waiting_reads, raft.clone(), read_timeout, stop);
+    let early_election = Arc::new(EarlyElection {
+        node: node.clone(),
+        raft: raft.clone(),
+        peers: peers.clone(),
+        leader: leader.clone(),
+        inbound: InboundConnections::default(),
+        gone: parking_lot::Mutex::default(),
+    });
     let parts = Parts {
         node,
         supervisor,
@@ -194,11 +204,12 @@ async fn start_parts(options: Options) -> Result<Replica, StartError> {
         history: Arc::default(),
     };
     // The simulation depends on the order in which the tasks are started.
-    parts.spawn_peer_port(incoming, acknowledged, snapshot_folder);
+    parts.spawn_peer_port(incoming, acknowledged, snapshot_folder, early_election.clone());
     parts.spawn("batcher", batcher_task.run());
     parts.spawn("forwarder", forwarder_task.run());
     parts.spawn("linearizable reads", reads);
     parts.spawn_consensus_tasks();
+    parts.spawn("early election", early_election.run());
     parts.spawn_monitors();
     let replica = Replica {
         parts: Arc::new(parts),
@@ -224,6 +235,7 @@ impl Parts {
         incoming: Incoming,
         acknowledged: AcknowledgedIndexes,
         snapshot_folder: PathBuf,
+        early_election: Arc<EarlyElection>,
     ) {
         let verifier = PeerVerifier {
             node: self.node.clone(),
@@ -243,6 +255,7 @@ impl Parts {
             log: self.log.clone(),
             clock: self.clock.clone(),
             quorum: self.quorum.clone(),
+            early_election,
             disk: self.disk.subscribe(),
             snapshot_folder,
             log_loss: LogLossDetector {

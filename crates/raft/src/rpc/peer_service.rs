@@ -19,10 +19,12 @@ use brama_proto::internal::peer_server::Peer;
 use super::forwarded_requests::ForwardedRequests;
 use super::peer_verification::PeerVerifier;
 use crate::cluster_clock::ClusterClock;
+use crate::consensus::early_election::EarlyElection;
 use crate::consensus::quorum::Quorum;
 use crate::consistency::checker::ConsistencyChecker;
 use crate::consistency::log_loss::LogLossDetector;
 use crate::context::NodeContext;
+use crate::environment::PeerConnection;
 use crate::membership::peer_discovery::listed_members;
 use crate::network::convert::{
     AppendError, append_from_pb, append_result_to_pb, log_id_from_pb, log_id_to_pb, transferring_leader,
@@ -49,6 +51,7 @@ pub(crate) struct PeerService {
     pub(crate) log: LogHandle,
     pub(crate) clock: ClusterClock,
     pub(crate) quorum: Quorum,
+    pub(crate) early_election: Arc<EarlyElection>,
     pub(crate) disk: watch::Receiver<DiskState>,
     pub(crate) snapshot_folder: PathBuf,
     pub(crate) log_loss: LogLossDetector,
@@ -149,13 +152,26 @@ impl Peer for PeerService {
         Ok(Response::new(vote_response(&response)))
     }
 
+    async fn leader_view(
+        &self,
+        request: Request<pb::LeaderViewRequest>,
+    ) -> Result<Response<pb::LeaderViewResponse>, Status> {
+        self.verifier.verify_peer(&request).await?;
+        let view = self.early_election.view().await;
+        let view = view.ok_or_else(|| Status::unavailable("the node is stopping"))?;
+        Ok(Response::new(view.to_pb()))
+    }
+
     type AppendStream = BoxStream<pb::AppendResponse>;
 
     async fn append(
         &self,
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        self.verifier.verify_peer(&request).await?;
+        let from = self.verifier.verify_peer(&request).await?.from;
+        if let Some(connection) = request.extensions().get::<PeerConnection>() {
+            connection.count_once(|| self.early_election.inbound.count(from));
+        }
         let (node, log, log_loss) = (self.node.clone(), self.log.clone(), self.log_loss.clone());
         let (clock, quorum) = (self.clock.clone(), self.quorum.clone());
         // The first malformed message ends the stream, and the leader starts a new one.

@@ -8,7 +8,7 @@ use brama_tls::Subject as CertificateSubject;
 
 use crate::consistency::quarantine::Quarantine;
 use crate::context::NodeContext;
-use crate::environment::PeerCertificate;
+use crate::environment::PeerConnection;
 use crate::membership::bootstrap::{adopt_cluster, lost_data_advice};
 use crate::network::credentials::PeerIdentity;
 use crate::network::peer_log::Subject;
@@ -42,7 +42,8 @@ impl PeerVerifier {
     /// # Errors
     /// To whom the certificate belongs instead.
     pub(crate) fn check_certificate<T>(&self, request: &Request<T>, from: Option<u64>) -> Result<(), Status> {
-        let Some(PeerCertificate(Some(found))) = request.extensions().get() else {
+        let connection = request.extensions().get::<PeerConnection>();
+        let Some(found) = connection.and_then(|connection| connection.certificate.as_ref()) else {
             return Ok(());
         };
         let (me, cluster) = (self.node.id(), &self.node.options.cluster_name);

@@ -31,7 +31,7 @@ use crate::network::convert::{
     append_result_from_pb, append_to_pb, log_id_from_pb, log_id_to_pb, vote_from_pb, vote_to_pb,
 };
 use crate::network::peer_log::Subject;
-use crate::network::peers::{ChannelKind, Client, Peers};
+use crate::network::peers::{ChannelKind, Client, Peers, RECONNECT_PAUSE};
 use crate::storage::formats;
 use crate::storage::log_store::LogHandle;
 use crate::storage::state_store::{Snapshot, SnapshotFile};
@@ -429,9 +429,7 @@ impl NetTransferLeader<TypeConfig> for Connection {
 
 impl NetBackoff<TypeConfig> for Connection {
     fn backoff(&self) -> Option<Backoff> {
-        // An unreachable node costs ten connection attempts a second, and is found within 100 ms
-        // when it is back.
-        Some(Backoff::new(std::iter::repeat(Duration::from_millis(100))))
+        Some(Backoff::new(std::iter::repeat(RECONNECT_PAUSE)))
     }
 }
 

@@ -28,7 +28,7 @@ const MAX_DELAY: Micros = 100_000;
 const MAX_WRITE_GAP: Micros = 500_000;
 /// Followers start no election sooner. A period that ends this long after the death of a leader was
 /// ended by the next one.
-const ELECTION_MIN: Micros = 400_000;
+const ELECTION_MIN: Micros = 200_000;
 
 /// The limits for a number of open periods.
 #[derive(Clone, Copy, Debug)]

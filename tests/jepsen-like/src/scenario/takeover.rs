@@ -4,8 +4,8 @@
 use crate::toolkit::*;
 
 const EXPIRY: Duration = Duration::from_millis(2000);
-/// The leader dies this long before the first period ends.
-const MARGIN: Duration = Duration::from_millis(150);
+/// The leader dies this long before the first period ends. An early election takes twice as long.
+const MARGIN: Duration = Duration::from_millis(100);
 const OPENINGS: usize = 10;
 
 /// Let open periods end while the cluster has no leader

@@ -16,6 +16,7 @@ struct ActiveFault {
 
 enum Effect {
     Cut(Vec<(u64, u64)>),
+    Refused(Vec<(u64, u64)>),
     Slow(Vec<(u64, u64)>),
     Down(u64),
     SlowDisk(u64),
@@ -84,6 +85,10 @@ impl Faults {
                     network.heal(link);
                 }
             }
+            Effect::Refused(links) => {
+                sim.log(format!("links accept connections again: {links:?}"));
+                links.into_iter().for_each(|link| network.accept(link));
+            }
             Effect::Slow(links) => {
                 sim.log(format!("links are fast again: {links:?}"));
                 links.into_iter().for_each(|link| network.speed_up(link));
@@ -129,7 +134,15 @@ impl Faults {
                 let links = others.flat_map(|other| [(node, other), (other, node)]);
                 self.cut(links.collect(), sim, network);
             }
-            54..=65 => self.cut(vec![(node, other)], sim, network),
+            54..=62 => self.cut(vec![(node, other)], sim, network),
+            63..=65 => {
+                let others = (1..=members).filter(|other| *other != node);
+                let links = others.flat_map(|other| [(node, other), (other, node)]);
+                let links: Vec<_> = links.filter(|_| sim.chance(80)).collect();
+                sim.log(format!("links refuse connections: {links:?}"));
+                links.iter().for_each(|link| network.refuse(*link));
+                self.last(sim, 100, 3000, Effect::Refused(links));
+            }
             66..=71 => {
                 sim.log(format!("connections between {node} and {other} are reset"));
                 network.reset(node, other);

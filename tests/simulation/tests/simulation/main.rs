@@ -2,7 +2,8 @@
 //!
 //! Each seed runs in a separate process that this program starts. Without arguments the program
 //! runs as a test: seeds that failed once, some other seeds, two seeds twice to compare the runs,
-//! and seeds with disks that lose confirmed data, one of which must fail.
+//! seeds with signs of a dead leader, and seeds with disks that lose confirmed data, one of which
+//! must fail.
 
 #![allow(
     clippy::unwrap_used,
@@ -36,6 +37,7 @@ fn main() -> ExitCode {
     let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
     let options = RunOptions {
         lying_disks: has("--lying-disks"),
+        failover: has("--failover"),
         log: has("--log"),
     };
     if let Some(seed) = value("--worker") {
@@ -47,7 +49,7 @@ fn main() -> ExitCode {
     }
     if has("--help") {
         println!(
-            "--seeds N [--from M]   runs N seeds\n--seed N [--log]       runs one seed and prints its trace (and the logs of the nodes)\n--lying-disks          uses disks that confirm data without writing it"
+            "--seeds N [--from M]   runs N seeds\n--seed N [--log]       runs one seed and prints its trace (and the logs of the nodes)\n--lying-disks          uses disks that confirm data without writing it\n--failover             replaces the random faults by right and wrong signs of a dead leader"
         );
         return ExitCode::SUCCESS;
     }
@@ -98,6 +100,14 @@ fn test() -> ExitCode {
     let found = (0..20).any(|seed| matches!(run_one(seed, lying), SeedResult::Broken { .. }));
     if !found {
         println!("20 seeds with such disks passed, so the simulation does not detect them");
+        return ExitCode::FAILURE;
+    }
+    println!("simulation: signs of a dead leader, with three and five nodes");
+    let failover = RunOptions {
+        failover: true,
+        ..options
+    };
+    if !run_all(vec![0, 1], failover, false) {
         return ExitCode::FAILURE;
     }
     println!("simulation: other seeds");

@@ -35,6 +35,8 @@ struct State {
     held: VecDeque<(Link, Packet)>,
     sent: u64,
     cut: BTreeSet<Link>,
+    /// Links on which a firewall refuses new connections.
+    refused: BTreeSet<Link>,
     /// The shortest and the longest delay of slow links.
     delays: BTreeMap<Link, (Ms, Ms)>,
     usual: (Ms, Ms),
@@ -110,8 +112,21 @@ impl Network {
 
     pub(crate) fn connect(&self, from: u64, to: u64) -> oneshot::Receiver<Stream> {
         let (done, connected) = oneshot::channel();
-        self.send((from, to), Packet::Connect(done));
+        if !self.state.lock().refused.contains(&(from, to)) {
+            self.send((from, to), Packet::Connect(done));
+        }
         connected
+    }
+
+    /// Resets the connections between two nodes. Until [`Network::accept`], the firewall of the
+    /// first one refuses its connections to the second one at once.
+    pub(crate) fn refuse(&self, link: Link) {
+        self.state.lock().refused.insert(link);
+        self.reset(link.0, link.1);
+    }
+
+    pub(crate) fn accept(&self, link: Link) {
+        self.state.lock().refused.remove(&link);
     }
 
     /// Stops all packets from one node to the other until [`Network::heal`].

@@ -26,6 +26,7 @@ const MIN_SEEDS: usize = 25;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RunOptions {
     pub(crate) lying_disks: bool,
+    pub(crate) failover: bool,
     /// Whether the logs of the nodes are printed to standard error.
     pub(crate) log: bool,
 }
@@ -96,6 +97,7 @@ pub(crate) fn worker(seed: u64, options: RunOptions) -> ExitCode {
         .unwrap();
     let seed_options = SeedOptions {
         lying_disks: options.lying_disks,
+        failover: options.failover,
     };
     mad_turmoil::rand::set_rng(StdRng::seed_from_u64(seed));
     let _clocks = mad_turmoil::time::SimClocksGuard::init();
@@ -122,8 +124,9 @@ pub(crate) fn worker(seed: u64, options: RunOptions) -> ExitCode {
     }
     println!("{}", outcome.summary);
     println!(
-        "to repeat: scripts/simulate --seed {seed}{}",
-        if options.lying_disks { " --lying-disks" } else { "" }
+        "to repeat: scripts/simulate --seed {seed}{}{}",
+        if options.lying_disks { " --lying-disks" } else { "" },
+        if options.failover { " --failover" } else { "" }
     );
     ExitCode::from(BROKEN)
 }
@@ -154,6 +157,9 @@ pub(crate) fn run_one(seed: u64, options: RunOptions) -> SeedResult {
     command.args(["--worker", &seed.to_string()]);
     if options.lying_disks {
         command.arg("--lying-disks");
+    }
+    if options.failover {
+        command.arg("--failover");
     }
     if options.log {
         command.arg("--log");
@@ -259,7 +265,7 @@ pub(crate) fn run_all(seeds: Vec<u64>, options: RunOptions, verbose: bool) -> bo
     println!("events: {}", events.join(", "));
     // A kind of event that never happened was not tested.
     let missing: Vec<_> = seen.iter().filter(|(_, count)| **count == 0).collect();
-    if count >= MIN_SEEDS && !missing.is_empty() {
+    if count >= MIN_SEEDS && !options.failover && !missing.is_empty() {
         println!("inconclusive: {missing:?} never happened");
         return false;
     }

@@ -7,6 +7,8 @@
 //!    (G5), and all nodes must reach the same state (G1).
 //! 5. The history of the clients is compared with the events of the cluster.
 
+mod failover;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -40,6 +42,9 @@ use crate::sim::SimState;
 pub(crate) struct SeedOptions {
     /// Whether disks confirm data that they have not written.
     pub(crate) lying_disks: bool,
+    /// Whether the faults are those of [`failover`], with fast links and disks. An odd seed has
+    /// five nodes then.
+    pub(crate) failover: bool,
 }
 
 /// The result of a run.
@@ -64,7 +69,7 @@ const PERIOD_MS: Ms = 300;
 /// Runs a seed.
 pub(crate) fn run(seed: u64, seed_options: SeedOptions, folder: &Path, sim: Arc<SimState>) -> RunResult {
     let mut simulation = Simulation::new(seed, seed_options, folder, sim);
-    simulation.run_phases();
+    simulation.run_phases(seed_options);
     simulation.outcome()
 }
 
@@ -89,8 +94,13 @@ struct Simulation {
 
 impl Simulation {
     fn new(seed: u64, seed_options: SeedOptions, folder: &Path, sim: Arc<SimState>) -> Self {
-        let members: u64 = if sim.chance(25) { 5 } else { 3 };
-        let usual = *sim.pick(&[(0, 2), (1, 5), (1, 20)]);
+        let (has_five, usual, usual_flush_ms) = if seed_options.failover {
+            (seed % 2 == 1, (0, 2), 3)
+        } else {
+            let usual = *sim.pick(&[(0, 2), (1, 5), (1, 20)]);
+            (sim.chance(25), usual, *sim.pick(&[1, 3, 12]))
+        };
+        let members: u64 = if has_five { 5 } else { 3 };
         let network = Network::new(sim.clone(), usual);
         let node_channels = NodeChannels::default();
         let snapshot_every = *sim.pick(&[5, 20, 60, 200, 2000]);
@@ -100,7 +110,6 @@ impl Simulation {
             ..Limits::default()
         };
         let compare_ms = sim.draw(500..=4000);
-        let usual_flush_ms = *sim.pick(&[1, 3, 12]);
         let settings = Settings {
             max_probes: usize::try_from(sim.draw(1..=2)).unwrap(),
             probe_timeout_ms: sim.draw(100..=1200),
@@ -207,7 +216,7 @@ impl Simulation {
         }
     }
 
-    fn run_phases(&mut self) {
+    fn run_phases(&mut self, seed_options: SeedOptions) {
         // 1.
         for machine in &mut self.machines {
             machine.start();
@@ -242,13 +251,17 @@ impl Simulation {
         self.spawn(clients.operator(0));
         let clients = self.clients.clone();
         self.spawn(clients.controller());
-        self.faults = Some(Faults::new(
-            &self.sim,
-            self.machines.len() as u64,
-            self.usual_flush_ms,
-        ));
-        let end = self.sim.now() + self.chaos_ms;
-        self.until(self.chaos_ms + 1, |one| one.sim.now() >= end);
+        if !seed_options.failover {
+            self.faults = Some(Faults::new(
+                &self.sim,
+                self.machines.len() as u64,
+                self.usual_flush_ms,
+            ));
+            let end = self.sim.now() + self.chaos_ms;
+            self.until(self.chaos_ms + 1, |one| one.sim.now() >= end);
+        } else if let Err(what) = self.run_failovers() {
+            return self.fails("failover", &what);
+        }
 
         // 3.
         self.heal();

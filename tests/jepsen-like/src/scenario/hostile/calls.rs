@@ -50,7 +50,7 @@ const CLIENTS: [&str; 23] = [
     "brama.v1.Cluster/None",
 ];
 /// Methods on the port for nodes.
-const NODES: [&str; 9] = [
+const NODES: [&str; 10] = [
     "brama.internal.v1.Peer/Vote",
     "brama.internal.v1.Peer/PreVote",
     "brama.internal.v1.Peer/InstallSnapshot",
@@ -58,6 +58,7 @@ const NODES: [&str; 9] = [
     "brama.internal.v1.Peer/Clock",
     "brama.internal.v1.Peer/Compare",
     "brama.internal.v1.Peer/Fitness",
+    "brama.internal.v1.Peer/LeaderView",
     "brama.internal.v1.Peer/Hello",
     "brama.internal.v1.Peer/None",
 ];
