@@ -13,7 +13,7 @@ fn a_killed_leader_is_replaced_before_an_election_timeout() {
     let cluster = Cluster::start(&three_nodes(""));
     let mut nodes = cluster.endpoints();
     run(&nodes, &["register", "before"]);
-    let leader = run(&nodes, &["cluster", "status", "--json"]).json()["leader_id"].as_u64();
+    let leader = run(&nodes, &["cluster", "status", "--json"]).json_lines()[0]["leader_id"].as_u64();
     let leader = usize::try_from(leader.unwrap() - 1).unwrap();
     cluster.kill_node(leader);
     nodes.remove(leader);
@@ -24,7 +24,7 @@ fn a_killed_leader_is_replaced_before_an_election_timeout() {
 fn a_killed_leader_with_tls_is_replaced_before_an_election_timeout() {
     let mut site = Site::started();
     site.sh("brama register before");
-    let leader = site.sh("brama cluster status --json").json()["leader_id"].to_string();
+    let leader = site.sh("brama cluster status --json").json_lines()[0]["leader_id"].to_string();
     site.end(&format!("node{leader}"), "KILL");
     site.until("brama success before");
 }
