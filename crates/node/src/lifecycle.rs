@@ -244,7 +244,7 @@ impl Node {
             stopping: node.stop_monitors.clone(),
         });
         let subscribers = SubscriberLimit::new(config.limits.max_subscribers);
-        let connections = Arc::new(ConnectionLimit::new(&config));
+        let connections = Arc::new(ConnectionLimit::new(&config.limits));
         let access = match access_control(&config, &replica, &stats).await {
             Ok(access) => access,
             Err(error) => {

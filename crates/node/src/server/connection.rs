@@ -35,6 +35,7 @@ pub(crate) struct Connection {
     /// `None` for HTTP/2.
     timers: Option<Box<IdleTimers>>,
     protocol: DetectedProtocol,
+    has_written: bool,
     cut: Pin<Box<WaitForCancellationFutureOwned>>,
     slot: ConnectionSlot,
     /// Set after its eviction: the end of the time for its last response, and its next deadline.
@@ -59,6 +60,7 @@ impl Connection {
             exchanges: Arc::new(Exchanges::new()),
             timers: None,
             protocol: DetectedProtocol::Undetermined(0),
+            has_written: false,
             cut: Box::pin(cut.clone().cancelled_owned()),
             slot,
             eviction: None,
@@ -117,6 +119,7 @@ impl Connection {
 
     /// Returns the result of a write, or an error if the client has read nothing for too long.
     fn on_write<T>(&mut self, written: Poll<io::Result<T>>, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
+        self.has_written = true;
         let Some(timers) = &mut self.timers else {
             return written;
         };
@@ -214,8 +217,11 @@ impl AsyncWrite for Connection {
         self.on_write(written, cx)
     }
 
+    /// h2 asks before its first write which messages to copy into its buffer: those under 256 bytes
+    /// if writes are vectored, and else those under 1 KiB. Each larger one costs a system call, and
+    /// the status of a circuit is between the two. Later it asks how to write a large message.
     fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
+        (self.has_written || self.protocol != DetectedProtocol::Http2) && self.stream.is_write_vectored()
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -237,3 +243,6 @@ impl AsyncWrite for Connection {
         Poll::Ready(Ok(()))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -7,7 +7,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::spare::Spare;
 use super::stream_share::StreamShare;
-use crate::config::Config;
+use crate::config::LimitsConfig;
 
 /// Evicted connections can have one spare slot in this many. Health checks need the others.
 const EVICTED_ONE_IN: usize = 4;
@@ -42,12 +42,12 @@ pub(super) struct ConnectionSlot {
 }
 
 impl ConnectionLimit {
-    pub(crate) fn new(config: &Config) -> Self {
-        let budget = config.limits.budget();
+    pub(crate) fn new(limits: &LimitsConfig) -> Self {
+        let budget = limits.budget();
         let max = budget.clients;
         Self {
             max,
-            is_lowered: max < config.limits.max_connections,
+            is_lowered: max < limits.max_connections,
             max_spare: budget.spare,
             spare_slots: Arc::new(Semaphore::new(budget.spare)),
             slots: Arc::new(Semaphore::new(max as usize)),
