@@ -92,15 +92,13 @@ impl Body for Upload {
 }
 
 impl Download {
-    /// The upstream's response is complete: the call counts, and its connection is free.
+    /// The upstream's response is complete: the call has ended, and its connection is free.
     pub(super) fn finish(&mut self, next: Source) {
         let Source::Upstream(relay) = std::mem::replace(&mut self.source, next) else {
             return;
         };
         let mut state = self.state.lock();
-        if let Some(call) = state.call.take() {
-            call.on_end();
-        }
+        state.answered = state.call.take();
         match state.uploaded {
             Uploaded::All if state.has_login => state.own_link = Some(relay.link),
             Uploaded::All => state.shared.pool.give_back(relay.link, relay.keep_alive),

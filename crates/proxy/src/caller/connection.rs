@@ -112,10 +112,11 @@ impl Connection {
         let mut timer = pin!(sleep_until(first_deadline));
         let mut is_stopping = false;
         poll_fn(|cx| {
-            is_stopping = is_stopping || stopping.as_mut().poll(cx).is_ready();
             loop {
                 let ended = Pin::new(&mut http).poll(cx);
+                is_stopping = is_stopping || stopping.as_mut().poll(cx).is_ready();
                 let mut state = state.lock();
+                state.report_answered();
                 if matches!(ended, Poll::Ready(Ok(()))) && state.is_between_requests() {
                     return Poll::Ready(state.left_at.is_none());
                 }

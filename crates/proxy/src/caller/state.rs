@@ -52,6 +52,8 @@ pub(super) struct State {
     /// The screen's verdict on the request that hyper is about to read.
     pub(super) verdict: Option<Result<HeadStart, Problem>>,
     pub(super) call: Option<Call>,
+    /// A call whose response is complete, until [`State::report_answered`].
+    pub(super) answered: Option<Call>,
     pub(super) uploaded: Uploaded,
     /// The socket to the upstream that has got the current request.
     pub(super) sent_to: Option<Arc<Mutex<Output>>>,
@@ -104,6 +106,7 @@ impl State {
             splice: Splice::default(),
             verdict: None,
             call: None,
+            answered: None,
             uploaded: Uploaded::All,
             sent_to: None,
             last_upload: None,
@@ -129,6 +132,7 @@ impl State {
 
     /// A request begins, which hyper reads next.
     pub(super) fn begin(&mut self, verdict: Result<HeadStart, Problem>, now: Instant) {
+        self.report_answered();
         if let Ok(start) = &verdict {
             self.timeout = self.shared.route(start).timeout;
             self.has_login |= start.has_login;
@@ -136,6 +140,14 @@ impl State {
         (self.phase, self.verdict, self.uploaded) = (Phase::Waiting, Some(verdict), Uploaded::All);
         (self.moved_at, self.head_began, self.received_at) = (now, None, None);
         self.closed_at = None;
+    }
+
+    /// Reports the call whose response is complete. The caller need not wait for that, so hyper
+    /// first tries to write. The report still comes before the next request and any other task.
+    pub(super) fn report_answered(&mut self) {
+        if let Some(call) = self.answered.take() {
+            call.on_end();
+        }
     }
 
     /// Whether all responses are written.

@@ -41,12 +41,11 @@ pub(crate) fn keep_alive(headers: &HeaderMap) -> Option<Duration> {
 pub(crate) fn remove_private(headers: &mut HeaderMap) {
     let connection = headers.get_all(header::CONNECTION).into_iter();
     let named = connection.flat_map(|value| items(value.as_bytes()));
-    // Most messages name only this one, and so need no allocation.
+    // Most messages name only this one, which is private in any case.
     let named = named.filter(|name| !name.eq_ignore_ascii_case(b"keep-alive"));
-    for name in named.flat_map(HeaderName::from_bytes).collect::<Vec<_>>() {
-        headers.remove(name);
-    }
-    while let Some(name) = headers.keys().find(|name| is_private(name.as_str())).cloned() {
+    let mut removed: Vec<_> = named.flat_map(HeaderName::from_bytes).collect();
+    removed.extend(headers.keys().filter(|name| is_private(name.as_str())).cloned());
+    for name in removed {
         headers.remove(name);
     }
 }
