@@ -3,6 +3,7 @@
 //! This process starts the servers and measures. The replicas run in [workers](worker).
 
 mod breaker;
+mod calls;
 mod measure;
 mod output;
 mod servers;
@@ -11,7 +12,7 @@ mod worker;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use clap::{Args, Parser};
+use clap::{Args, Parser, Subcommand};
 
 use crate::breaker::Kind;
 
@@ -30,6 +31,15 @@ struct Arguments {
     /// Run replicas for another process of this program
     #[arg(long, hide = true)]
     worker: bool,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Measure one row of `scripts/bench calls`
+    #[command(hide = true)]
+    Calls(calls::Row),
 }
 
 /// What the fleet does.
@@ -80,6 +90,9 @@ fn main() -> ExitCode {
 
 fn run() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
+    if let Some(Command::Calls(row)) = arguments.command {
+        return row.measure();
+    }
     if arguments.worker {
         return worker::serve(&arguments.load);
     }
