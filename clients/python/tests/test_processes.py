@@ -53,6 +53,25 @@ def test_parents_and_children_report_their_own_calls(client: Client, way: str, c
     until(lambda: client.circuit(way).status().successes, calls)
 
 
+FORK_WITHOUT_HOOKS = """
+import ctypes, os, sys
+if sys.argv[1] == "uncached":
+    sys.modules["mmap"] = None
+from brama._base.pid import process_id
+for _ in range(2):  # The child forks again.
+    assert process_id() == os.getpid()
+    if child := ctypes.PyDLL(None).fork():
+        assert os.waitpid(child, 0)[1] == 0
+        break
+assert process_id() == os.getpid()
+"""
+
+
+@pytest.mark.parametrize("way", ["cached", "uncached"])
+def test_a_fork_without_hooks_has_its_own_id(way: str) -> None:
+    run(FORK_WITHOUT_HOOKS, way)
+
+
 APPLICATION = """
 import os, brama
 circuit = brama.Client(acquire_timeout=40, report_interval=0.001).circuit(os.environ["CIRCUIT"])

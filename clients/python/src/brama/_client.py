@@ -13,6 +13,7 @@ from typing import Any, ClassVar, get_args
 from weakref import WeakSet, finalize
 
 from ._api.attempt import view_seconds
+from ._base.pid import process_id
 from ._base.wire import Json
 from ._circuit import Circuit, checked_seconds
 from ._errors import ConfigError
@@ -261,13 +262,12 @@ class Client:
         self._kept = sum(key in gates for key in older)
 
     def _runtime(self) -> Runtime:
-        # Some servers, such as uWSGI, fork without Python's hooks.
-        return self._runtimes.get(os.getpid()) or self._new_runtime()
+        return self._runtimes.get(process_id()) or self._new_runtime()
 
     def _new_runtime(self) -> Runtime:
         new = Runtime(self._settings, Client._isolated)
         # `setdefault` is atomic. A lock could be held during a fork.
-        if (runtime := self._runtimes.setdefault(os.getpid(), new)) is new:
+        if (runtime := self._runtimes.setdefault(process_id(), new)) is new:
             _runtimes.add(new)
             if not new.shared.standalone:
                 finalize(self, new.release).atexit = False
@@ -315,7 +315,7 @@ def isolated() -> Iterator[None]:
     borrowed = []
     for client, runtimes in earlier.items():
         client._runtimes = {}
-        if (runtime := runtimes.get(os.getpid())) and runtime.shared.standalone:
+        if (runtime := runtimes.get(process_id())) and runtime.shared.standalone:
             listeners = client._runtime().shared.listeners
             listeners |= runtime.shared.listeners
             borrowed.append((listeners, runtime.shared.listeners))

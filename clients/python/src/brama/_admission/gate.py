@@ -10,11 +10,11 @@ outcomes take the general path in `end`. While the circuit is open, `refusal` sk
 lock. The other methods need it.
 """
 
-import os
 from collections.abc import Callable
 from math import inf
 from weakref import ref
 
+from .._base.pid import process_id
 from .._base.wire import Json, key_of
 from .._outcome.failure import TIMEOUT
 from .._outcome.verdict import Failure, Kind
@@ -125,7 +125,7 @@ class Gate:
         """
         shared, stalls = self.shared, self.shared.stalls
         # A call that began before a fork is reported by the parent.
-        if shared.pid != os.getpid():
+        if shared.pid != process_id():
             return False
         with shared.lock:
             streak, now = self.recorder.streak, shared.now()
@@ -146,7 +146,7 @@ class Gate:
         `draw` is the random number that samples the call. After a try on a quiet path, it must be
         the same number. Otherwise a share of 0.1 would sample only 0.01 of the calls.
         """
-        if self.shared.pid != os.getpid():
+        if self.shared.pid != process_id():
             return  # The call began before a fork, and the parent reports it.
         # Only the general path tells a `slot_owner` of the failure, and checks for lost time.
         if failure and not (call.timed or call.counted or call.slot_owner):
