@@ -79,10 +79,12 @@ defmodule Brama.Admission.Events do
   defp deliver(type, about, origin) do
     scopes = if about.scope == nil, do: [nil], else: [nil, Name.part(about.scope)]
 
-    for connection <- [nil, Name.part(about.connection) || "nil"],
+    for topic <- [topic(type)],
+        :persistent_term.get({__MODULE__, topic}, false),
+        connection <- [nil, Name.part(about.connection) || "nil"],
         scope <- scopes,
         origin == :own or connection != nil or scope != nil,
-        {_, {owner, wanted, mailbox}} <- lookup({topic(type), connection, scope}),
+        {_, {owner, wanted, mailbox}} <- lookup({topic, connection, scope}),
         name = name(type, about.data, wanted) do
       event = Map.merge(about, %{event: name, timestamp: Brama.Base.Clock.now()})
 
@@ -93,6 +95,13 @@ defmodule Brama.Admission.Events do
 
     :ok
   end
+
+  @doc """
+  Must precede each subscription of a topic. Until then, its events skip the registry, where a
+  search without a result costs as much as the rest of a call.
+  """
+  @spec expect_subscribers(:success | :failure | :other) :: :ok
+  def expect_subscribers(topic), do: :persistent_term.put({__MODULE__, topic}, true)
 
   defp lookup(key) do
     Registry.lookup(Brama.Subscribers, key)

@@ -44,6 +44,7 @@ defmodule Brama.API.Subscription do
     topics = MapSet.new(List.wrap(opts[:events] || [:success, :failure, :other]), &Events.topic/1)
 
     for topic <- topics do
+      Events.expect_subscribers(topic)
       key = {topic, Name.part(opts[:connection]), Name.part(opts[:scope])}
       Registry.register(Brama.Subscribers, key, {owner, opts[:events], mailbox})
     end
