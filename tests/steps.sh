@@ -110,6 +110,7 @@ needs="build-faults build-old-node" ignores=$for_rust \
   node_step upgrade env BUILD=debug scripts/faults upgrade --seconds 1 --seed 1
 needs=build-faults node_step random-faults env BUILD=debug scripts/faults --minutes 1 --seed "$seed"
 needs="build-node build-old-node" ignores="$notes $(clients_but python)" node_step procedures tests/operations/procedures/run 2 3
+needs="build-node build-old-node" ignores="$pages $(clients_but)" node_step outage-upgrade tests/operations/procedures/outage
 needs=build-services ignores=$for_rust node_step rust-sdks tests/integrations/sdks/run rust
 for language in python typescript go elixir java; do
   ignores="$pages $(clients_but $language)" node_step $language-sdks tests/integrations/sdks/run $language

@@ -34,7 +34,7 @@ jobs:
         include:
           - { job: crates, steps: format lints crates faults programs random-properties random-faults }
           - { job: tools, steps: scenarios simulations doc-examples tool-lints }
-          - { job: upgrade, steps: upgrade procedures }
+          - { job: upgrade, steps: upgrade procedures outage-upgrade }
           - { job: interfaces, steps: manual grpc openapi dashboard site monitoring chart }
           - { job: python, steps: python-lints python smallest-client python-comparison python-sdks sdks-page }
           - { job: typescript, steps: typescript-lints typescript typescript-comparison typescript-sdks }

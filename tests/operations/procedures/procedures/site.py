@@ -111,16 +111,26 @@ class Site:
 
     def attempt(self, *words: object, on: Node | None = None) -> "subprocess.CompletedProcess[str]":
         """Runs a command with the endpoints of all nodes, or with that of `on`."""
-        environment = clean_environment() | {
-            "BRAMA_ENDPOINTS": ",".join(f"{HOST}:{node.port}" for node in ([on] if on else self.nodes)),
+        command, environment = [self.program, *map(str, words)], self._environment([on] if on else self.nodes)
+        return subprocess.run(
+            command, env=environment, cwd=self.folder, capture_output=True, text=True, timeout=PATIENCE
+        )
+
+    def follow(self, output: Path, *words: str) -> "subprocess.Popen[bytes]":
+        """Starts a command that writes to `output` until the site ends."""
+        with output.open("w") as file:
+            process = subprocess.Popen([self.program, *words], env=self._environment(self.nodes), stdout=file)
+        self._owner.enter_context(process)
+        self._owner.callback(process.kill)
+        return process
+
+    def _environment(self, nodes: Iterable[Node]) -> dict[str, str]:
+        return clean_environment() | {
+            "BRAMA_ENDPOINTS": ",".join(f"{HOST}:{node.port}" for node in nodes),
             "BRAMA_CA": str(self.ca),
             "BRAMA_TOKEN_FILE": str(self.folder / "admin.token"),
             "BRAMA_TIMEOUT": "30s",
         }
-        command = [self.program, *map(str, words)]
-        return subprocess.run(
-            command, env=environment, cwd=self.folder, capture_output=True, text=True, timeout=PATIENCE
-        )
 
     def run(self, *words: object, on: Node | None = None) -> str:
         """The output of a command that must succeed."""
