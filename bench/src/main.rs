@@ -19,6 +19,7 @@ mod floor;
 mod instructions;
 mod load;
 mod operations;
+mod past;
 mod pb;
 mod secure;
 mod size;
@@ -41,6 +42,7 @@ use crate::against::Against;
 use crate::compare::Compare;
 use crate::cost::Costs;
 use crate::floor::Floor;
+use crate::past::Past;
 use crate::secure::Secure;
 use crate::size::Sizes;
 use crate::soak::Soak;
@@ -92,6 +94,8 @@ enum Command {
     Secure(Secure),
     /// Measures single operations of the state machine and the history, without nodes
     Cost(Costs),
+    /// Prepares the data directory of a node with days of history
+    Past(Past),
     /// Measures the cost of many circuits, sessions and subscribers
     ///
     /// Exit codes: 0 within all limits; 1 a limit was exceeded; 3 inconclusive.
@@ -156,6 +160,7 @@ async fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Against(against) => against::compare(&against, &arguments.data).await?,
         Command::Secure(secure) => secure::compare(&secure, &arguments.data).await?,
         Command::Cost(costs) => cost::measure(&costs, &arguments.data)?,
+        Command::Past(past) => past::write(&past)?,
         Command::Size(sizes) => return Ok(print_findings(size::measure(&sizes, &arguments.data).await)),
         Command::Soak(soak) => return Ok(print_findings(soak::run(&soak, &arguments.data).await)),
     }
