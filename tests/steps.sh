@@ -70,6 +70,7 @@ done
 ignores="$pages $(clients_but go)" step computing servers-lints bench/servers/check lint
 ignores="$pages $(clients_but python go)" step computing queues-lints tests/integrations/queues/run lint
 step computing build-old-node build_old_node
+step computing build-bench compile_programs brama-bench
 for_rust="$pages $(clients_but rust)"
 needs=build-tool-tests ignores=$for_rust \
   step computing simulations env BRAMA_TEST_TIMEOUT=1h scripts/run-tests "$cores" '^computing '
@@ -102,6 +103,8 @@ for language in typescript go elixir; do
     node_step $language clients/$language/check test released-tests conformance runtimes
 done
 ignores="$pages $(clients_but go rust)" node_step servers bench/servers/check test
+needs="build-node build-bench" ignores=$for_rust \
+  node_step features bench/features/run --quick --circuits 200 --days 1 --past-circuits 2
 needs=build-services after="typescript-lints elixir-lints" ignores=$pages node_step six-languages tests/conformance/mixed/run
 after="typescript-lints six-languages" ignores="$pages $(clients_but python typescript go)" \
   node_step defaults tests/conformance/defaults/run

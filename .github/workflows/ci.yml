@@ -33,7 +33,7 @@ jobs:
       matrix:
         include:
           - { job: crates, steps: format lints crates faults programs random-properties random-faults }
-          - { job: tools, steps: scenarios simulations doc-examples tool-lints }
+          - { job: tools, steps: scenarios simulations doc-examples tool-lints features }
           - { job: upgrade, steps: upgrade procedures }
           - { job: interfaces, steps: manual grpc openapi dashboard site monitoring chart }
           - { job: python, steps: python-lints python smallest-client python-comparison python-sdks sdks-page }
