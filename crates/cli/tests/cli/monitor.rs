@@ -261,3 +261,28 @@ fn the_leader_logs_and_counts_the_reasons_of_its_decisions() {
         "{metrics}"
     );
 }
+
+#[test]
+fn the_traffic_of_one_circuit_is_current_and_costs_the_others_no_call() {
+    let node = OneNode::start("");
+    let endpoint = &node.endpoints[0];
+    let calls = |path: &str| -> Vec<u64> {
+        let traffic = get(endpoint, path);
+        let circuits = traffic["circuits"].as_array().unwrap().iter();
+        let of = |circuit: &Value| {
+            let steps = circuit["series"]["calls"].as_array().unwrap();
+            steps.iter().flat_map(Value::as_u64).sum()
+        };
+        circuits.map(of).collect()
+    };
+    for circuit in ["a", "b", "idle"] {
+        run(&node.endpoints, &["register", circuit]);
+    }
+    for round in 1..=3 {
+        sync(endpoint, ("shop", 1), round, "a", &["success"; 2]);
+        sync(endpoint, ("shop", 2), round, "b", &["success"]);
+        assert_eq!(calls("/v1/circuits/a/traffic?with_series=true"), [2 * round]);
+        assert!(calls("/v1/circuits/idle/traffic?with_series=true").is_empty());
+        assert_eq!(calls("/v1/traffic?with_series=true"), [2 * round, round]);
+    }
+}

@@ -25,7 +25,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::MissedTickBehavior;
 
-use brama_core::ClusterTime;
+use brama_core::{CircuitName, ClusterTime};
 use brama_raft::Replica;
 
 pub(crate) use self::clients::{ClientQuery, Clients};
@@ -93,10 +93,10 @@ impl Monitor {
         self.conditions.lock().clone()
     }
 
-    /// Reads the traffic up to now. Blocks for some milliseconds.
-    pub(crate) fn with_traffic<T>(&self, read: impl FnOnce(&Traffic) -> T) -> T {
+    /// Reads the traffic up to now: of one circuit, or of all. Blocks for some milliseconds.
+    pub(crate) fn with_traffic<T>(&self, only: Option<&CircuitName>, read: impl FnOnce(&Traffic) -> T) -> T {
         let mut traffic = self.traffic.lock();
-        traffic.sample(&self.replica);
+        traffic.sample(&self.replica, only);
         read(&traffic)
     }
 
@@ -111,7 +111,8 @@ impl Monitor {
                 monitor.note_state_time();
                 // This keeps the old ones, so that they are not freed under the lock.
                 let old = monitor.conditions();
-                if let Some(new) = monitor.with_traffic(|traffic| old.renewed(traffic, monitor.replica.now()))
+                if let Some(new) =
+                    monitor.with_traffic(None, |traffic| old.renewed(traffic, monitor.replica.now()))
                 {
                     *monitor.conditions.lock() = Arc::new(new);
                 }

@@ -38,6 +38,8 @@ pub(crate) struct Traffic {
     circuits: HashMap<CircuitName, Series>,
     /// The revision of the last sample.
     revision: u64,
+    /// The revision of the last sample that has read the totals of all circuits.
+    complete_revision: u64,
     /// The last sample with a quorum. Not in cluster time, which jumps from 0 when a new cluster
     /// has its first entry.
     had_quorum_at: Option<Instant>,
@@ -207,8 +209,9 @@ fn step_of(time: ClusterTime) -> u64 {
 }
 
 impl Traffic {
-    /// Adds the calls since the last sample to the current step.
-    pub(super) fn sample(&mut self, replica: &Replica) {
+    /// Adds the calls since the last sample to the current step. With `only`, the calls of other
+    /// circuits can wait for a later sample.
+    pub(super) fn sample(&mut self, replica: &Replica, only: Option<&CircuitName>) {
         let has_quorum = replica.has_quorum();
         // A node that starts applies the calls of the time in which it was away.
         if !replica.is_recovered() || (!has_quorum && self.had_quorum_at.is_none()) {
@@ -230,14 +233,26 @@ impl Traffic {
                 last.max(revision.saturating_sub(MAX_EVENTS))..revision,
                 now,
             );
+        }
+        let mut advance = |machine: &Machine, name: &CircuitName, series: &mut Series| {
+            let phase_start = series.phase_start;
+            let added = machine.health(name).map(|circuit| series.advance(circuit, now));
+            self.start_changes += u64::from(is_late || series.phase_start != phase_start);
+            series.add(added.filter(|_| !is_late).unwrap_or_default(), step_of(now));
+        };
+        // Only this sample knows that it is late, so it skips the calls of all circuits.
+        if let Some(name) = only.filter(|_| !is_late) {
+            if let Some(series) = self.circuits.get_mut(name) {
+                replica.read(|machine| advance(machine, name, series));
+            }
+            return;
+        }
+        if std::mem::replace(&mut self.complete_revision, revision) != revision {
             let mut all = self.circuits.iter_mut().peekable();
             while all.peek().is_some() {
                 replica.read(|machine| {
                     for (name, series) in all.by_ref().take(CHUNK) {
-                        let phase_start = series.phase_start;
-                        let added = machine.health(name).map(|circuit| series.advance(circuit, now));
-                        self.start_changes += u64::from(is_late || series.phase_start != phase_start);
-                        series.add(added.filter(|_| !is_late).unwrap_or_default(), step_of(now));
+                        advance(machine, name, series);
                     }
                 });
             }
@@ -365,10 +380,15 @@ impl Traffic {
         self.full_in.is_some()
     }
 
-    /// The rates of all circuits. The messages have neither names nor series.
-    pub(crate) fn rates(&self, now: ClusterTime) -> impl Iterator<Item = (&CircuitName, v1::CircuitTraffic)> {
-        self.circuits
-            .iter()
+    /// The rates of one circuit, or of all. The messages have neither names nor series.
+    pub(crate) fn rates(
+        &self,
+        only: Option<&CircuitName>,
+        now: ClusterTime,
+    ) -> impl Iterator<Item = (&CircuitName, v1::CircuitTraffic)> {
+        let all = only.is_none().then_some(&self.circuits);
+        (all.into_iter().flatten())
+            .chain(only.and_then(|name| self.circuits.get_key_value(name)))
             .map(move |(name, series)| (name, series.rates(now)))
     }
 

@@ -78,7 +78,7 @@ impl Monitor for Api {
             .and_then(|name| self.fleet.control.success_time(name));
         let (monitor, replica) = (self.monitor.clone(), self.replica.clone());
         let (mut response, shown) = blocking(move || {
-            monitor.with_traffic(|traffic| {
+            monitor.with_traffic(only.as_ref(), |traffic| {
                 let (now, machine) = (replica.now(), replica.read(Machine::freeze).reader());
                 let conditions = monitor.conditions();
                 let is_wanted = |circuit: CircuitHealth<'_>| {
@@ -87,8 +87,7 @@ impl Monitor for Api {
                 };
                 let known = traffic.known_until(now);
                 let mut found: Vec<_> = traffic
-                    .rates(known)
-                    .filter(|(name, _)| only.as_ref().is_none_or(|only| only == *name))
+                    .rates(only.as_ref(), known)
                     .filter(|(name, _)| rights.include_scope(name.scope.as_deref()))
                     // The name is at hand, and the circuit takes a search.
                     .filter(|(name, _)| selector.matches_name(name))
