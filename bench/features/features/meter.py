@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from .api import CALL_ERRORS
 from .cluster import Cluster
-from .process import RowError, Use, peak_mib, processor_seconds, reset_peak, run
+from .process import RowError, Use, has_background_work, peak_mib, processor_seconds, reset_peak, run
 
 ATTEMPTS = 3
 # A row that takes more processor time is not repeated.
@@ -83,9 +83,10 @@ class Meter:
     def settle(self) -> None:
         """Waits for the end of work in the background."""
         cores: list[float] = []
-        while not self.is_quick and len(cores) < 60:
+        while not self.is_quick and len(cores) < 240:
             cores.append(self._sample(SAMPLE_SECONDS))
-            if len(cores) >= 3 and max(cores[-2:]) <= min(0.15, 1.5 * min(cores) + 0.02):
+            is_steady = len(cores) >= 3 and max(cores[-2:]) <= 1.5 * min(cores) + 0.02 and cores[-1] < 0.3
+            if is_steady and not any(has_background_work(node.pid) for node in self.cluster.nodes.values()):
                 break
 
     def note_idle(self, row: str) -> None:

@@ -8,7 +8,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -42,6 +42,16 @@ def peak_mib(pid: int) -> float:
 
 def reset_peak(pid: int) -> None:
     Path(f"/proc/{pid}/clear_refs").write_text("5")
+
+
+def has_background_work(pid: int) -> bool:
+    """Whether a node's thread of a low priority wants to run. A busy machine gives it no time."""
+    for stat in Path(f"/proc/{pid}/task").glob("*/stat"):
+        # The thread can end meanwhile.
+        with suppress(OSError):
+            if re.search(r"\(background\) [RD]", stat.read_text()):
+                return True
+    return False
 
 
 def pauses(awaited: str, seconds: float = 0.05) -> Iterator[None]:
