@@ -68,9 +68,12 @@ impl EventNotifier {
             (pending, urgent) = self.read_log(&replica, (pending, urgent));
             let now = Instant::now();
             if pending && throttle.next_allowed(urgent) <= now {
-                let notified = self.watchers.lock().notify_pending();
+                let (notified, revision) = {
+                    let mut watchers = self.watchers.lock();
+                    (watchers.notify_pending(), watchers.position())
+                };
                 failpoints::pass(Point::PublishAfter);
-                throttle.record(now, replica.now(), notified);
+                throttle.record(now, replica.now(), notified, revision);
                 (pending, urgent) = (false, false);
             }
             let change = async {

@@ -8,9 +8,11 @@ use tokio::time::{Duration, Instant};
 
 use brama_core::ClusterTime;
 
-/// The approximate cost of one notification: processor time of the node and of the subscriber, and
-/// a reserve for other work.
-const COST_PER_SUBSCRIBER: Duration = Duration::from_micros(130);
+/// The approximate cost of one notification: processor time of the node and of the subscriber.
+const COST_PER_SUBSCRIBER: Duration = Duration::from_micros(65);
+/// A cluster is busy if its events are closer together than this, on average. Notifications then
+/// count twice, which leaves half of the time to the reports.
+const BUSY_EVENT_GAP: Duration = Duration::from_millis(1);
 /// The longest interval between two notifications.
 const MAX_INTERVAL: Duration = Duration::from_millis(56);
 /// Intervals are [`MAX_INTERVAL`] divided by powers of two. Intervals shorter than the resolution
@@ -31,6 +33,8 @@ pub(super) struct NotificationThrottle {
     budget_until: Instant,
     /// The earliest next notification without a state change.
     next_regular: Instant,
+    /// The time of the last notification, and the newest revision at that time.
+    last: (Instant, u64),
 }
 
 impl NotificationThrottle {
@@ -38,6 +42,7 @@ impl NotificationThrottle {
         Self {
             budget_until: now,
             next_regular: now,
+            last: (now, 0),
         }
     }
 
@@ -50,9 +55,13 @@ impl NotificationThrottle {
         }
     }
 
-    /// Records a notification of this many subscribers at cluster time `time`.
-    pub(super) fn record(&mut self, now: Instant, time: ClusterTime, subscribers: u32) {
-        let interval = interval(subscribers);
+    /// Records a notification of this many subscribers at cluster time `time`. `revision`: that of
+    /// the newest event of any circuit.
+    pub(super) fn record(&mut self, now: Instant, time: ClusterTime, subscribers: u32, revision: u64) {
+        let (last_at, last_revision) = std::mem::replace(&mut self.last, (now, revision));
+        let events = u32::try_from(revision.saturating_sub(last_revision)).unwrap_or(u32::MAX);
+        let is_busy = BUSY_EVENT_GAP * events > now - last_at;
+        let interval = interval(subscribers.saturating_mul(if is_busy { 2 } else { 1 }));
         self.budget_until = self.budget_until.max(now) + interval;
         // The multiple nearest to the end of the budget. Timers fire a little late, and the delays
         // must not add up.
@@ -95,11 +104,11 @@ mod tests {
     fn few_subscribers_are_notified_at_once_and_many_after_an_interval() {
         let now = Instant::now();
         let mut throttle = NotificationThrottle::new(now);
-        throttle.record(now, TIME, 5);
+        throttle.record(now, TIME, 5, 0);
         assert!(throttle.next_allowed(false) <= now);
-        for subscribers in [300, 500, 10_000, u32::MAX] {
+        for subscribers in [500, 10_000, u32::MAX] {
             let mut throttle = NotificationThrottle::new(now);
-            throttle.record(now, TIME, subscribers);
+            throttle.record(now, TIME, subscribers, 0);
             assert!(
                 throttle.next_allowed(false) >= now + MAX_INTERVAL / 2,
                 "{subscribers}"
@@ -129,7 +138,7 @@ mod tests {
             let mut at = first;
             for _ in 0..50 {
                 let now = begin + Duration::from_micros(at);
-                throttle.record(now, after(at), 334);
+                throttle.record(now, after(at), 668, 0);
                 let next = throttle.next_allowed(false) - begin;
                 at = u64::try_from(next.as_micros()).unwrap() + lateness;
                 times.push(next);
@@ -143,13 +152,33 @@ mod tests {
     }
 
     #[test]
+    fn subscribers_wait_twice_as_long_while_the_cluster_is_busy() {
+        let begin = Instant::now();
+        let (mut throttle, mut now, mut revision) = (NotificationThrottle::new(begin), begin, 0);
+        let mut interval_with = |events_in_between: u64| {
+            let mut interval = Duration::ZERO;
+            for _ in 0..5 {
+                revision += events_in_between;
+                let time = after(u64::try_from((now - begin).as_micros()).unwrap());
+                throttle.record(now, time, 334, revision);
+                interval = throttle.next_allowed(false) - now;
+                now += interval;
+            }
+            interval
+        };
+        assert_eq!(interval_with(5), MAX_INTERVAL / 2);
+        assert_eq!(interval_with(500), MAX_INTERVAL);
+        assert_eq!(interval_with(5), MAX_INTERVAL / 2);
+    }
+
+    #[test]
     fn state_changes_are_not_delayed_within_the_burst() {
         let now = Instant::now();
         let mut throttle = NotificationThrottle::new(now);
         let undelayed = (0..100)
             .take_while(|_| {
                 let is_allowed = throttle.next_allowed(true) <= now;
-                throttle.record(now, TIME, 10_000);
+                throttle.record(now, TIME, 10_000, 0);
                 is_allowed
             })
             .count();
