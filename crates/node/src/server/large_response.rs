@@ -2,10 +2,8 @@
 //! for megabytes. A read changes nothing, so it can still be refused when its size is known.
 
 use bytes::Bytes;
-use futures::StreamExt as _;
 use http::Response;
-use http_body::Frame;
-use http_body_util::{BodyExt as _, BodyStream, StreamBody};
+use http_body_util::{BodyExt as _, Full};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Status;
 use tonic::body::Body;
@@ -35,14 +33,14 @@ pub(super) async fn within_budget(response: Response<Body>, part: &Part) -> Resp
     if response.headers().contains_key(Status::GRPC_STATUS) {
         return response;
     }
-    let (head, mut rest) = response.into_parts();
-    // tonic puts the whole message into the first frame.
-    let mut first = match rest.frame().await.transpose() {
-        Ok(first) => first,
+    let (head, body) = response.into_parts();
+    let collected = match body.collect().await {
+        Ok(collected) => collected,
         Err(status) => return status.into_http(),
     };
-    let message = first.as_mut().and_then(Frame::data_mut);
-    if let Some(message) = message.filter(|message| message.len() > FREE_BYTES) {
+    let trailers = collected.trailers().cloned().map(Ok::<_, Status>);
+    let mut message = collected.to_bytes();
+    if message.len() > FREE_BYTES {
         let mut reservation = part.reservation();
         if let Err(refusal) = reservation.process(COPIES * message.len()) {
             return Status::from(refusal).into_http();
@@ -52,11 +50,11 @@ pub(super) async fn within_budget(response: Response<Body>, part: &Part) -> Resp
             tokio::time::sleep(BODY_TIMEOUT).await;
             drop(reservation);
         });
-        *message = Bytes::from_owner(Counted {
-            message: std::mem::take(message),
+        message = Bytes::from_owner(Counted {
+            message,
             _holder: AbortOnDropHandle::new(holder),
         });
     }
-    let frames = futures::stream::iter(first.map(Ok)).chain(BodyStream::new(rest));
-    Response::from_parts(head, Body::new(StreamBody::new(frames)))
+    let body = Full::new(message).map_err(|never| -> Status { match never {} });
+    Response::from_parts(head, Body::new(body.with_trailers(std::future::ready(trailers))))
 }
