@@ -4,6 +4,7 @@
 //! threads, network and clocks are simulated, so that a seed determines every run.
 
 mod dns_cache;
+pub(crate) mod inbound;
 mod isolated;
 mod peer_port;
 mod secure;
@@ -26,10 +27,10 @@ use tonic::transport::{Channel, Endpoint};
 
 use brama_tls::Identity;
 
+use self::inbound::CountedConnection;
 pub use self::isolated::Isolated;
 pub use self::peer_port::MAX_PORT_DESCRIPTORS;
 pub use self::secure::SecureSystem;
-use crate::network::inbound::CountedConnection;
 pub use crate::storage::log_store::{LogWriter, WriteGroup};
 use crate::storage::threads::{SystemThreads, Threads};
 

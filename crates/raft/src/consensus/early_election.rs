@@ -30,8 +30,8 @@ use brama_proto::internal as pb;
 
 use super::leader::LeaderWatch;
 use crate::context::NodeContext;
+use crate::environment::inbound::InboundConnections;
 use crate::network::convert::{log_id_from_pb, log_id_to_pb, vote_from_pb, vote_to_pb};
-use crate::network::inbound::InboundConnections;
 use crate::network::peers::{ChannelKind, Peers, RECONNECT_PAUSE};
 use crate::storage::state_store::RaftHandle;
 use crate::types::{LogId, Member, StoredMembership, Vote};

@@ -6,7 +6,6 @@
 pub(crate) mod convert;
 pub(crate) mod credentials;
 pub(crate) mod handshake;
-pub(crate) mod inbound;
 pub(crate) mod peer_log;
 pub(crate) mod peers;
 pub(crate) mod rejection;
