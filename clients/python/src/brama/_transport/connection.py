@@ -171,7 +171,9 @@ class Connection:
         sock.connect(address[1])
         self._count_silence(inf)
         if endpoint.tls:
-            sock = self._socket = read_tls(self._settings).wrap_socket(
+            context = read_tls(self._settings)
+            sock.getpeername()  # Raises after a reset, for which `wrap_socket` can leak the socket.
+            sock = self._socket = context.wrap_socket(
                 sock, server_hostname=endpoint.host, do_handshake_on_connect=False
             )
             self._count_silence(real_time())
