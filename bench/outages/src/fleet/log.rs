@@ -42,7 +42,7 @@ impl LocalState for State {
     }
 
     fn nodes(&self) -> usize {
-        super::NODES
+        NODES
     }
 }
 
