@@ -2,19 +2,20 @@
 
 import gc
 import socket
+import ssl
 import struct
 import time
 
 import pytest
 
 from brama import Client, ClusterError
+from brama._settings import Settings
 from brama._transport import connection
+from brama._transport.tls import read_tls
 
 
-def test_a_reset_while_the_certificates_are_read_leaves_no_socket_open(monkeypatch) -> None:
-    read_tls = connection.read_tls
-
-    def reset_meanwhile(settings):
+def test_a_reset_before_the_handshake_leaves_no_socket_open(monkeypatch: pytest.MonkeyPatch) -> None:
+    def reset_meanwhile(settings: Settings) -> ssl.SSLContext:
         accepted, _ = node.accept()
         accepted.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
         accepted.close()
