@@ -165,6 +165,7 @@ impl FeatureLevel {
     /// - An incident that began with a limit names an outage once its shedding does.
     /// - The first failure of a closed circuit drops a reason from before the closing.
     /// - A limit can be [divided](crate::status::division), and the option `background_services`.
+    /// - A webhook keeps the end of an incident whose start was in an unconfirmed message.
     pub const FOURTEENTH: Self = Self(14);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::FOURTEENTH;
@@ -344,6 +345,8 @@ features! {
     drops_old_reasons: FOURTEENTH,
     /// Under a limit, some services can get less than the others.
     divides_limits: FOURTEENTH,
+    /// A receiver may have the starts in a message that it has not confirmed.
+    remembers_unconfirmed_messages: FOURTEENTH,
 }
 
 impl Default for FeatureLevel {

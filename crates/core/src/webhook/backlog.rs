@@ -88,6 +88,10 @@ pub struct Webhook {
     /// says when the leader must next *scan* the circuits for outages whose start or end is due.
     #[serde(with = "crate::feature_level::since_9")]
     pub(crate) schedule: Schedule,
+    /// When the last message that was dropped or refused had been sealed. The receiver may have it
+    /// all the same, because the answer to an attempt can get lost.
+    #[serde(with = "crate::feature_level::since_14")]
+    unconfirmed_at: Option<ClusterTime>,
 }
 
 /// Changes in their order, and the sum of their [sizes](Change::cost_bytes).
@@ -129,6 +133,7 @@ impl Webhook {
             held: Held::default(),
             sweep: None,
             schedule: Schedule::default(),
+            unconfirmed_at: None,
         }
     }
 
@@ -168,7 +173,16 @@ impl Webhook {
     /// start of an incident that began after this time. `None`: nothing was sent at all.
     fn sent_until(&self) -> Option<ClusterTime> {
         let sealed_at = self.message.as_ref().map(|message| message.sealed_at);
-        sealed_at.max(self.delivered_at)
+        sealed_at.max(self.delivered_at).max(self.unconfirmed_at)
+    }
+
+    /// Removes the message, which the receiver has not confirmed.
+    fn give_up_message(&mut self, level: FeatureLevel) -> Option<Arc<Message>> {
+        let message = self.message.take()?;
+        if level.remembers_unconfirmed_messages() {
+            self.unconfirmed_at = Some(message.sealed_at);
+        }
+        Some(message)
     }
 
     /// Drops a change and counts it in the gap. If it ends an incident whose start the receiver may
@@ -197,7 +211,7 @@ impl Webhook {
     /// Discards all changes that are not delivered, including the sealed ones.
     pub(crate) fn drop_backlog(&mut self, level: FeatureLevel) {
         let sent_until = self.sent_until();
-        let message = self.message.take();
+        let message = self.give_up_message(level);
         if let Some(gap) = message.as_ref().and_then(|message| message.gap) {
             self.gap = Some(gap.with(self.gap));
         }
@@ -227,7 +241,7 @@ impl Webhook {
 
     /// Applies a step of a delivery. The caller applies `Step::Release` and `Step::Swept` itself,
     /// because these steps need the circuits.
-    pub(crate) fn deliver(&mut self, step: &Step, now: ClusterTime) {
+    pub(crate) fn deliver(&mut self, step: &Step, now: ClusterTime, level: FeatureLevel) {
         match (step, self.message.clone()) {
             (Step::Seal, None) if self.is_due() => self.seal(now),
             (Step::Delivered, Some(message)) => {
@@ -238,6 +252,7 @@ impl Webhook {
             // `problem` is the reason, if the receiver has accepted nothing since. Otherwise, or if
             // it has accepted a part of the message, the receiver works.
             (Step::Refused { changes, problem }, Some(message)) => {
+                self.give_up_message(level);
                 self.finish(&message, now);
                 self.missed = self.missed.saturating_add(*changes);
                 if problem.is_none() || *changes < message.changes.len() as u64 {

@@ -89,7 +89,7 @@ impl Webhook {
                 self.failing = None;
                 self.sweep = self.sweep.zip(*next).map(|(sweep, next)| Sweep { next, ..sweep });
             }
-            _ => self.deliver(step, now),
+            _ => self.deliver(step, now, level),
         }
     }
 

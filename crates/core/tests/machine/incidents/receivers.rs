@@ -105,6 +105,14 @@ impl World {
         self.driver.ok(command("w", Action::Resume { drop_backlog }));
     }
 
+    fn drop_after_confirmation(&mut self) {
+        if webhook(&self.driver).message.is_some() {
+            self.resume(false);
+            self.send(true);
+        }
+        self.resume(true);
+    }
+
     fn send_all(&mut self) {
         self.resume(false);
         self.send(true);
@@ -160,6 +168,8 @@ proptest! {
                 7 => world.driver.advance(700),
                 8 | 9 => world.send(true),
                 10 => world.send(false),
+                // Up to level 13, a dropped message counts as one that has not arrived.
+                11 if !is_level_7 && level == FeatureLevel::EIGHTH => world.drop_after_confirmation(),
                 11 => world.resume(true),
                 12 => world.resume(false),
                 13 => backup = world.driver.machine.freeze(),
@@ -270,6 +280,35 @@ fn a_dropped_backlog_keeps_an_awaited_end_once() {
         (0..drops).for_each(|_| world.resume(true));
         world.send_all();
         assert_eq!((world.open.len(), &world.notices), (0, &notices));
+    }
+}
+
+#[test]
+fn a_start_in_an_unconfirmed_message_gets_its_end() {
+    let refused = Step::Refused {
+        changes: 1,
+        problem: Some("422".into()),
+    };
+    for refusal in [None, Some(refused)] {
+        let mut world = World::new(FeatureLevel::NEWEST, 0, Format::Json);
+        world.register("sent", "pay");
+        world.register("unsent", "pay");
+        world.driver.ok(open("sent"));
+        world.send(false);
+        match refusal {
+            Some(refusal) => world.step(refusal),
+            None => world.resume(true),
+        }
+        world.driver.machine = restored(&world.driver);
+        world.driver.advance(1);
+        for command in [open("unsent"), close("unsent"), close("sent")] {
+            world.driver.ok(command);
+        }
+        world.resume(true);
+        world.send_all();
+        let names = world.changes.iter().map(|change| &*change.name.identifier);
+        assert_eq!(names.collect::<Vec<_>>(), ["sent", "sent"]);
+        assert_eq!((world.open.len(), world.notices), (0, vec![]));
     }
 }
 
