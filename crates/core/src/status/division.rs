@@ -56,7 +56,7 @@ named_enum! {
     pub enum YieldCause {
         /// The option `background_services` names it.
         Background = "background",
-        /// Its many clients ask for so much that they would crowd out the others.
+        /// Its clients want so many calls that they would crowd out the other services.
         Crowding = "crowding",
     }
 }

@@ -681,8 +681,8 @@ pub struct Yielding {
     /// Their names, as their clients state them.
     #[prost(string, repeated, tag = "1")]
     pub services: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// "background": the option background_services names them. "crowding": they ask for so much that
-    /// they would crowd out the others.
+    /// "background": the option background_services names them. "crowding": they want so many calls
+    /// that they would crowd out the other services.
     #[prost(string, tag = "2")]
     pub cause: ::prost::alloc::string::String,
     /// What each of their clients admits.
