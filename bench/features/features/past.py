@@ -26,10 +26,14 @@ def whole_period(meter: Meter, days: int, circuits: int) -> None:
         cluster.start(node)
         for _ in pauses(f"history on node {node}", 0.25):
             metrics = cluster.get(node, "/metrics")
-            copied = number(r'^brama_history_minutes_total{from="nodes"} (\d+)', metrics)
+            # A new node makes the newest minutes from its event log, and copies only the others.
+            copied, made = (
+                number(rf'^brama_history_minutes_total{{from="{source}"}} (\d+)', metrics)
+                for source in ("nodes", "events")
+            )
             if (found := number(r"^brama_history_days (\d+)", metrics)) and node == 1:
                 break
-            if (found := copied) >= minutes:
+            if (found := copied + made) >= minutes:
                 break
         return found
 
