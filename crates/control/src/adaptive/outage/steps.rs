@@ -10,6 +10,9 @@ use crate::tuning::REPORT_TIME;
 pub(super) const STEP_FACTOR: f64 = 2.0;
 /// The shortest step, in seconds. The calls of a step need that time to show in the reports.
 const SHORTEST_STEP: f64 = REPORT_TIME / 2.0;
+/// A step lasts this many times as long as its views need. On busy nodes, the reports of its calls
+/// wait behind those views. The views of a further step would delay them again.
+const VIEW_TIMES_PER_STEP: f64 = 4.0;
 /// The fleet is silent after this many seconds without rejections. By then, a regular report is
 /// clearly late.
 const SILENT_FLEET_TIME: f64 = 1.5 * REGULAR_REPORT_TIME;
@@ -127,8 +130,8 @@ impl Steps {
                 changes_at: Some(pause_ends_at),
             };
         }
-        // A step shows nothing before its view has reached the fleet.
-        let shortest = (fleet.demand.clients / STEP_VIEWS_PER_SECOND).max(SHORTEST_STEP);
+        let view_time = fleet.demand.clients / STEP_VIEWS_PER_SECOND;
+        let shortest = (VIEW_TIMES_PER_STEP * view_time).max(SHORTEST_STEP);
         let mut step_at = after(self.counted_from, schedule.pause);
         let mut factor = 1.0;
         while factor < schedule.max_factor {
@@ -150,5 +153,46 @@ impl Steps {
             factor,
             changes_at: None,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::adaptive::demand::Demand;
+    use crate::adaptive::traffic::Traffic;
+
+    /// The factor of a search among this many clients that reject calls, and report no outcome.
+    fn factor_after(time: f64, clients: f64) -> f64 {
+        let began_at = ClusterTime::from_micros(1_700_000_000_000_000);
+        let mut steps = Steps::new(began_at);
+        for tenth in 0..=(10.0 * time) as u32 {
+            steps.on_rejections(after(began_at, f64::from(tenth) / 10.0));
+        }
+        let mut demand = Demand::equal(3200.0, 0.0);
+        demand.clients = clients;
+        let schedule = Schedule {
+            pause: 0.0,
+            step_time: |_| 0.0,
+            time_to_fail: 0.0,
+            max_factor: 128.0,
+        };
+        let fleet = Fleet {
+            traffic: &Traffic::default(),
+            demand: &demand,
+            now: after(began_at, time),
+        };
+        steps.growth(&schedule, &fleet).factor
+    }
+
+    #[test]
+    fn late_reports_of_a_large_fleet_do_not_widen_its_stop() {
+        assert_eq!(factor_after(1.5, 4000.0), 1.0);
+    }
+
+    #[test]
+    fn a_search_without_outcomes_grows_in_any_fleet() {
+        assert_eq!(factor_after(1.0, 300.0), 128.0);
+        assert_eq!(factor_after(4.0, 4000.0), 4.0);
     }
 }
