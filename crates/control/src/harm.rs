@@ -103,7 +103,7 @@ impl Harm {
             && let Some(details) = &calls.adaptive
         {
             let wrong_requests = self.wrong_requests.get_or_insert_default();
-            is_due |= wrong_requests.count(calls, details, machine.stalls(), tuning, at);
+            is_due |= wrong_requests.count(calls, details, machine.stalls(), tuning, observation);
             Refusals::count(&mut self.refusals, calls, details, machine.stalls(), at);
         }
         is_due

@@ -114,6 +114,15 @@ fn no_limit_outlasts_its_cause() {
     }
 }
 
+/// A slow call succeeds just before the stop, and then the fleet leaves.
+#[test]
+fn a_success_from_before_a_stop_resolves_no_outage() {
+    for seed in [9_100_487, 9_100_551] {
+        let verdict = Trial::of_brama(&Case::generate(seed, &USUAL_LIMITS, true)).verdict();
+        assert_eq!(verdict.holds(Property::Resolves), Some(true), "{seed}");
+    }
+}
+
 #[test]
 fn an_outage_costs_fewer_calls_than_with_breakers_of_3_s() {
     for (seed, what) in [

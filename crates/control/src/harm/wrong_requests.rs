@@ -10,7 +10,7 @@
 use brama_core::ClusterTime;
 use brama_core::controller::decision::Action;
 use brama_core::controller::memory::{UsualAnswers, WrongRun};
-use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
+use brama_core::controller::observation::{AdaptiveCalls, Observation, ReportedCalls};
 use brama_core::event::incident::{Ending, Incident, Trigger};
 use brama_core::limits::SESSION_IDLE_MS;
 use brama_core::machine::ControlledCircuit;
@@ -56,8 +56,9 @@ pub(crate) struct WrongRequests {
     stored: UsualAnswers,
     /// The stored run includes the reports up to this time. A node that starts reads them again.
     restored_until: Option<ClusterTime>,
-    /// Whether the last report with outcomes had a success or a routine answer.
-    is_answered: bool,
+    /// The circuit's generation at the last report with outcomes, if that had a success or a
+    /// routine answer.
+    answered_in: Option<u64>,
     /// Whether an incident waited for such a report at the last evaluation.
     is_awaited: bool,
     run: Option<Box<Run>>,
@@ -214,7 +215,7 @@ impl WrongRequests {
         details: &AdaptiveCalls,
         stalls: &Stalls,
         tuning: &Tuning,
-        at: ClusterTime,
+        &Observation { at, generation, .. }: &Observation,
     ) -> bool {
         if Some(at) < self.restored_until {
             return false;
@@ -223,11 +224,13 @@ impl WrongRequests {
         let successes = calls.summary.successes.saturating_sub(returned);
         let wrong = (details.invalid.saturating_sub(details.routine)).saturating_add(returned);
         if successes > 0 || details.routine > 0 {
-            self.is_answered |= !calls.is_late;
+            if !calls.is_late {
+                self.answered_in = Some(generation);
+            }
             self.count_answers(successes, wrong, tuning, at);
             return self.is_awaited;
         }
-        self.is_answered &= calls.summary.failures == 0 && returned == 0;
+        (self.answered_in).take_if(|_| calls.summary.failures > 0 || returned > 0);
         if wrong == 0 || !(self.has_regular_successes() || self.is_awaited) {
             self.usual += wrong as f32;
             return false;
@@ -287,6 +290,11 @@ impl WrongRequests {
         run.count >= MIN_WRONG_REQUESTS && self.chance_of(run.count) <= tuning.chance
     }
 
+    /// Whether the last outcome is an answer. One from before a stop shows no recovery from it.
+    fn is_answered(&self, circuit: &ControlledCircuit) -> bool {
+        self.answered_in == Some(circuit.generation)
+    }
+
     /// Begins or ends the incident of wrong requests, or confirms the recovery from an outage.
     pub(crate) fn evaluate(&mut self, evaluation: &mut Evaluation) {
         let circuit = evaluation.circuit;
@@ -296,7 +304,7 @@ impl WrongRequests {
         if let Some(incident) = own {
             self.evaluate_end(incident, evaluation);
         } else if circuit.needs_success {
-            if self.is_answered && circuit.shed.is_none_or(|(shed, _)| !shed.is_stopped) {
+            if self.is_answered(circuit) && circuit.shed.is_none_or(|(shed, _)| !shed.is_stopped) {
                 evaluation.act(Action::ConfirmRecovery, Rule::Recovery.with([]));
             }
         } else if evaluation.is_free_of_incidents() {
@@ -338,7 +346,7 @@ impl WrongRequests {
 
     fn evaluate_end(&mut self, incident: &Incident, evaluation: &mut Evaluation) {
         let has_success = evaluation.circuit.last_success_at > Some(incident.started_at);
-        let verdict = if has_success || (self.is_answered && self.run.is_none()) {
+        let verdict = if has_success || (self.is_answered(evaluation.circuit) && self.run.is_none()) {
             Verdict::Met(EndCase::Answered)
         } else {
             // A new controller has not seen the run.

@@ -1,5 +1,6 @@
 //! The incidents of lost calls and of wrong requests.
 
+use brama_core::controller::decision::Action;
 use brama_core::event::incident::{Ending, Trigger};
 use brama_core::policy::Policy;
 use brama_core::report::meaning::Facts;
@@ -242,5 +243,25 @@ fn an_outage_that_turns_into_wrong_requests_is_no_recovery() {
         assert!(fleet.call(1, true));
         fleet.run(10_000, |_| true);
         assert_eq!(ends(&fleet), [Some(None)]);
+    }
+}
+
+#[test]
+fn routine_answers_end_an_outage() {
+    for silence_ms in [0, 60_000] {
+        let mut fleet = Fleet::established(6, Policy::new().adaptive(true));
+        fleet.class = Some("503");
+        fleet.run(20_000, |_| false);
+        fleet.pass(silence_ms);
+        assert_eq!(ends(&fleet), [None]);
+
+        fleet.class = Some("NoResultFound");
+        fleet.facts = Some(Facts {
+            types: vec!["sqlalchemy.exc.NoResultFound".into()],
+            ..Facts::default()
+        });
+        fleet.run(30_000, |_| false);
+        assert_eq!(ends(&fleet), [Some(None)], "{silence_ms}");
+        assert!(fleet.actions.contains(&Action::ConfirmRecovery), "{silence_ms}");
     }
 }
