@@ -56,6 +56,20 @@ struct Table {
     grants: HashMap<String, (Token, Arc<Grant>)>,
 }
 
+impl Table {
+    /// Takes the place of `current`, and ends the grants that only `current` has. They end first,
+    /// because [`Grants::refresh`] trusts a table that is up to date without taking the lock.
+    fn replace(self, current: &ArcSwap<Self>) {
+        for (name, (_, grant)) in &current.load().grants {
+            let stays = (self.grants.get(name)).is_some_and(|(_, other)| Arc::ptr_eq(other, grant));
+            if !stays {
+                grant.revoked.cancel();
+            }
+        }
+        current.store(Arc::new(self));
+    }
+}
+
 impl Grants {
     pub(super) fn new(replica: Replica, owner_token: &str, is_owner_only: bool) -> Self {
         let owner = format!("owner@node{}", replica.node_id());
@@ -106,21 +120,11 @@ impl Grants {
                 };
                 (name, (token.clone(), grant))
             });
-            let grants: HashMap<_, _> = grants.collect();
-            let new = Arc::new(Table {
+            let new = Table {
+                grants: grants.collect(),
                 source: tokens,
-                grants,
-            });
-            self.table.store(new.clone());
-            for (name, (_, grant)) in &table.grants {
-                let stays = new
-                    .grants
-                    .get(name)
-                    .is_some_and(|(_, other)| Arc::ptr_eq(other, grant));
-                if !stays {
-                    grant.revoked.cancel();
-                }
-            }
+            };
+            new.replace(&self.table);
         }
         let table = self.table.load();
         let ends = table
@@ -222,5 +226,62 @@ impl Grants {
                 ends_at: sealed.ends_at,
             },
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::sync::OnceLock;
+    use std::task::{Context, Wake, Waker};
+
+    use brama_core::ClusterTime;
+
+    use super::*;
+
+    /// Notes how many grants the table has at the moment of a revocation.
+    struct Witness {
+        table: ArcSwap<Table>,
+        grants: OnceLock<usize>,
+    }
+
+    impl Wake for Witness {
+        fn wake(self: Arc<Self>) {
+            self.grants.get_or_init(|| self.table.load().grants.len());
+        }
+    }
+
+    #[test]
+    fn a_grant_ends_before_the_table_is_up_to_date() {
+        let table_of = |grants: &[(&str, &Arc<Grant>)]| Table {
+            grants: HashMap::from_iter(grants.iter().map(|&(name, grant)| {
+                let token = Token {
+                    name: name.into(),
+                    credential: Credential::Certificate,
+                    rights: Rights::ALL,
+                    created_at: ClusterTime::ZERO,
+                };
+                (name.to_owned(), (token, grant.clone()))
+            })),
+            ..Table::default()
+        };
+        let [old, kept] = ["old", "kept"].map(|name| Arc::new(Grant::new(name, Rights::ALL)));
+        let witness = Arc::new(Witness {
+            table: ArcSwap::from_pointee(table_of(&[("old", &old), ("kept", &kept)])),
+            grants: OnceLock::new(),
+        });
+        let waker = Waker::from(witness.clone());
+        let mut revoked = pin!(old.revoked.cancelled());
+        assert!(
+            revoked
+                .as_mut()
+                .poll(&mut Context::from_waker(&waker))
+                .is_pending()
+        );
+
+        table_of(&[("kept", &kept)]).replace(&witness.table);
+        assert_eq!(witness.grants.get(), Some(&2));
+        assert_eq!(witness.table.load().grants.len(), 1);
+        assert!(!old.is_valid() && kept.is_valid());
     }
 }
