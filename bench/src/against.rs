@@ -56,7 +56,7 @@ pub(crate) async fn compare(options: &Against, under: &Path) -> anyhow::Result<(
 
 fn table(workloads: &[Workload], rounds: &[Round]) -> Table {
     let mut table = Table::new();
-    table.load_preset(presets::ASCII_MARKDOWN);
+    table.load_style(presets::ASCII_MARKDOWN);
     table.set_header([
         "workload",
         "figure",

@@ -44,7 +44,7 @@ const ROWS: [Row; 11] = [
 pub(crate) fn table(results: &[Figures]) -> Table {
     let mut table = Table::new();
     table
-        .load_preset(ASCII_MARKDOWN)
+        .load_style(ASCII_MARKDOWN)
         .set_header([""].into_iter().chain(results.iter().map(|run| run.kind.title())));
     for Row(title, decimals, value) in ROWS {
         if results.iter().any(|run| value(run).is_some()) {

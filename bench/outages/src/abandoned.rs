@@ -7,7 +7,7 @@ use std::ops::Range;
 use brama_core::policy::Policy;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::fleet::{self, Setup};
 use crate::simulation::{Answer, Ending, Load, Request, exponential, log_normal};

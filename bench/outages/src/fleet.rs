@@ -23,7 +23,7 @@ use std::ops::Range;
 use brama_core::FeatureLevel;
 use brama_core::policy::{Expiry, Policy};
 use brama_proto::v1;
-use rand::Rng;
+use rand::RngExt;
 
 pub use self::journal::{Decisions, Journal, Note};
 use self::log::{Entry, Log};

@@ -181,7 +181,7 @@ fn table(by_kind: &BTreeMap<Kind, Tally>, by_expiry: &[Tally; 2], all: &Tally) -
     let properties = Property::ALL.map(|property| property.to_string());
     let header = ["kind".to_owned()].into_iter().chain(properties);
     table
-        .load_preset(ASCII_MARKDOWN)
+        .load_style(ASCII_MARKDOWN)
         .set_header(header.chain(["Brama is better", "pages"].map(str::to_owned)));
     let rows = by_kind.iter().map(|(kind, tally)| (kind.to_string(), tally));
     let sums = [

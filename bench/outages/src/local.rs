@@ -5,7 +5,7 @@ use std::convert::Infallible;
 
 use brama_core::policy::built_in::MAX_ATTEMPTS;
 use clap::ValueEnum;
-use rand::Rng;
+use rand::RngExt;
 
 use crate::scenario::Scenario;
 use crate::simulation::{self, Clock, Ending, Guard, Load, Request, Shape};

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use brama_core::policy::Policy;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::fleet::{self, Journal, Nonsense, Setup};
 use crate::local::Local;

@@ -79,7 +79,7 @@ fn worst(runs: &[Figures]) -> String {
 fn run_servers(chosen: &[Overload], arguments: &Arguments) {
     let mut table = Table::new();
     table
-        .load_preset(ASCII_MARKDOWN)
+        .load_style(ASCII_MARKDOWN)
         .set_header(["scenario", "Brama adaptive", "its worst run"]);
     let all = models();
     for model in if chosen.is_empty() { &all } else { chosen } {
@@ -107,7 +107,7 @@ pub(crate) fn run(arguments: &Arguments) {
         })
     };
     let mut table = Table::new();
-    table.load_preset(ASCII_MARKDOWN).set_header([
+    table.load_style(ASCII_MARKDOWN).set_header([
         "scenario",
         "none",
         "consecutive",

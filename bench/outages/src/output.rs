@@ -42,7 +42,7 @@ pub(crate) fn table(results: &Results, with_times: bool) -> Table {
     let mut table = Table::new();
     let guards = results.guards.iter().map(String::as_str);
     table
-        .load_preset(ASCII_MARKDOWN)
+        .load_style(ASCII_MARKDOWN)
         .set_header(["scenario"].into_iter().chain(guards));
     let time = |time: Option<f64>| time.map_or("-".to_owned(), |time| format!("{time:.1}"));
     let cell = |score: &Score| match format!("{:.0} / {:.0}", score.good, score.wasted) {

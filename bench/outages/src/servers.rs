@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use brama_core::policy::Policy;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::fleet::{self, Journal, Setup};
 use crate::simulation::{Answer, Ending, Load, Request, exponential, log_normal};

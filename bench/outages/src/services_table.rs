@@ -112,10 +112,7 @@ pub(crate) fn run(arguments: &Arguments) -> anyhow::Result<()> {
         }
     }
     let mut table = Table::new();
-    table
-        .load_preset(ASCII_MARKDOWN)
-        .set_header(header)
-        .add_rows(rows);
+    table.load_style(ASCII_MARKDOWN).set_header(header).add_rows(rows);
     println!("interactive requests in % (worst run) / successes of jobs a second / used capacity in %");
     println!("{table}");
     Ok(())

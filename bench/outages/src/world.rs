@@ -1,7 +1,7 @@
 //! The requests of a [`Scenario`], and the dependency that answers them.
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::scenario::{Capacity, Fault, Scenario};
 use crate::simulation::{Answer, Ending, Load, Request, exponential};

@@ -9,7 +9,7 @@ use crate::figures::median;
 pub(crate) fn text(lines: &[Line]) -> String {
     let mut table = Table::new();
     table
-        .load_preset(presets::UTF8_BORDERS_ONLY)
+        .load_style(presets::UTF8_BORDERS_ONLY)
         .set_content_arrangement(ContentArrangement::Dynamic);
     fill(&mut table, lines);
     table.to_string()
@@ -19,7 +19,7 @@ pub(crate) fn text(lines: &[Line]) -> String {
 pub(crate) fn markdown(lines: &[Line]) -> String {
     let mut table = Table::new();
     table
-        .load_preset(presets::ASCII_MARKDOWN)
+        .load_style(presets::ASCII_MARKDOWN)
         .set_content_arrangement(ContentArrangement::Disabled);
     fill(&mut table, lines);
     table.to_string()

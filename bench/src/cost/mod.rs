@@ -73,7 +73,8 @@ mod tests {
                 "brama-bench cost {} --circuits {circuits} --days 1",
                 name.get_name()
             );
-            crate::run(Arguments::parse_from(line.split(' '))).await.unwrap();
+            let code = crate::run(Arguments::parse_from(line.split(' '))).await.unwrap();
+            assert_eq!(code, std::process::ExitCode::SUCCESS, "{line}");
         }
     }
 }

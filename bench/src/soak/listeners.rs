@@ -14,7 +14,7 @@ use brama_proto::v1::subscribe_request::From;
 use brama_proto::v1::subscribe_response::Message;
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 

@@ -24,7 +24,7 @@ use brama_proto::v1::circuits_client::CircuitsClient;
 use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -180,7 +180,7 @@ impl Client {
         let pace = Duration::from_secs_f64(f64::from(CLIENTS) / self.shared.rate);
         // Spreads the clients evenly, to avoid bursts.
         let first = Instant::now().max(begin) + pace * number / CLIENTS;
-        for turn in 0.. {
+        for turn in 0..=u32::MAX {
             let intended = first + pace * turn;
             tokio::time::sleep_until(intended).await;
             self.send_next(intended).await;

@@ -139,7 +139,7 @@ pub(crate) fn run(command: ConfigCommand) -> CommandResult {
         }
         ConfigCommand::Show { from, json: false } => {
             let mut table = Table::new();
-            table.load_preset(NOTHING).set_header(["KEY", "VALUE", "FROM"]);
+            table.load_style(NOTHING).set_header(["KEY", "VALUE", "FROM"]);
             for setting in from.load()?.settings {
                 table.add_row([
                     setting.key,

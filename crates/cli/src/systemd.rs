@@ -31,7 +31,7 @@ const STOPPING_TIMEOUT: Duration = Duration::from_millis(100);
 /// Reports readiness and status, and feeds the watchdog. Never completes.
 pub(crate) async fn report(node: &Node) -> Infallible {
     if !is_supervised() {
-        return std::future::pending().await;
+        std::future::pending::<()>().await;
     }
     let watchdog = sd_notify::watchdog_enabled();
     let interval = watchdog.map_or(CHECK_INTERVAL, |limit| CHECK_INTERVAL.min(limit / 4));

@@ -373,18 +373,22 @@ pub(crate) fn coding_level() -> FeatureLevel {
 }
 
 /// Appends the encoding of `value` at `level` to `bytes`.
-pub(crate) fn encode<T: Serialize>(level: FeatureLevel, value: &T, bytes: Vec<u8>) -> Vec<u8> {
+pub(crate) fn encode<T: Serialize>(level: FeatureLevel, value: &T, mut bytes: Vec<u8>) -> Vec<u8> {
     let _level = CodingLevel::set(level);
     // This fails only for types that postcard does not support, and for fields that `level` does
     // not have. `Command::needs` prevents the latter.
-    postcard::to_extend(value, bytes).expect("stored types have an encoding at their level")
+    postcard::to_extend(value, &mut bytes).expect("stored types have an encoding at their level");
+    bytes
 }
+
+/// The error of postcard for a slice of bytes.
+pub(crate) type DecodeError = postcard::DeserializerError<postcard::UnexpectedEnd, std::convert::Infallible>;
 
 /// Decodes a value of `level` from the start of `bytes`. Returns the value and the other bytes.
 pub(crate) fn decode<'a, T: Deserialize<'a>>(
     level: FeatureLevel,
     bytes: &'a [u8],
-) -> postcard::Result<(T, &'a [u8])> {
+) -> Result<(T, &'a [u8]), DecodeError> {
     let _level = CodingLevel::set(level);
     postcard::take_from_bytes(bytes)
 }

@@ -67,7 +67,7 @@ impl Reservation {
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), MemoryFull> {
         let MemoryLimit { limit, used } = &self.memory;
         let add = |used: u64| used.checked_add(bytes as u64).filter(|sum| sum <= limit);
-        used.fetch_update(Relaxed, Relaxed, add)
+        used.try_update(Relaxed, Relaxed, add)
             .map_err(|_| MemoryFull { limit: *limit })?;
         self.bytes += bytes;
         Ok(())

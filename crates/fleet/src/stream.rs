@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use brama_core::CircuitName;
@@ -98,7 +98,7 @@ impl<S: LocalState> FleetLogic<S> {
     pub fn next_message(
         &self,
         stream: &mut Stream,
-        random: &mut impl Rng,
+        random: &mut impl RngExt,
         now: Instant,
     ) -> Result<v1::SyncResponse, Instant> {
         let with_status = stream.options.with_status;
@@ -132,7 +132,7 @@ impl<S: LocalState> FleetLogic<S> {
     /// The time of the next heartbeat, after 80 to 100 % of `interval`. The time is random, because
     /// an opening makes all streams send at once. With a fixed interval, all their later heartbeats
     /// would come at once too.
-    fn next_heartbeat(&self, interval: Duration, random: &mut impl Rng, now: Instant) -> Instant {
+    fn next_heartbeat(&self, interval: Duration, random: &mut impl RngExt, now: Instant) -> Instant {
         // `time = now + interval * random(0.9..1.0)`, rounded down to a multiple of `step` since
         // the start. So several heartbeats fall on the same time, and the node wakes less often.
         let latest = now + interval.mul_f64(random.random_range(0.9..1.0));

@@ -146,12 +146,12 @@ impl CircuitMinute {
 /// The postcard encoding of a stored type.
 pub(crate) fn encoded<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     // This fails only for types that postcard does not support.
-    postcard::to_stdvec(value).expect("stored types have an encoding")
+    postcard::to_vec(value).expect("stored types have an encoding")
 }
 
 /// Appends that encoding to `bytes`.
 fn append_encoded<T: Serialize>(value: &T, bytes: &mut Vec<u8>) {
-    *bytes = postcard::to_extend(value, std::mem::take(bytes)).expect("stored types have an encoding");
+    postcard::to_extend(value, bytes).expect("stored types have an encoding");
 }
 
 /// The part of a minute's hash that a circuit contributes. The parts are added, so the hash does

@@ -77,9 +77,11 @@ pub(crate) fn expand(arguments: TokenStream, function: TokenStream) -> syn::Resu
     let ItemFn {
         mut attrs,
         vis,
+        modifiers,
         sig,
         block,
     } = syn::parse2(function)?;
+    modifiers.require_empty()?;
     for attribute in &mut attrs {
         // `#![allow(..)]` at the beginning of the body has the same effect in front of the
         // function.

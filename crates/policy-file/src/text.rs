@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use toml_edit::{ImDocument, TomlError};
+use toml_edit::{Document, TomlError};
 
 /// The longest part of a file that an error repeats, in bytes.
 const MAX_QUOTED_BYTES: usize = 80;
@@ -39,8 +39,8 @@ impl Text {
         self.line_starts.partition_point(|start| *start <= at)
     }
 
-    pub(crate) fn parse(&self) -> Result<ImDocument<&str>, SyntaxError> {
-        ImDocument::parse(self.text.as_str()).map_err(|error| {
+    pub(crate) fn parse(&self) -> Result<Document<&str>, SyntaxError> {
+        Document::parse(self.text.as_str()).map_err(|error| {
             let line = self.line(error.span());
             let content = self.text[self.line_starts[line - 1]..].lines().next();
             SyntaxError {
@@ -93,8 +93,10 @@ fn explain(error: &TomlError, line: &str) -> String {
     let message = error.message().trim().replace('\n', ", ");
     let message = shortened(&message, 2 * MAX_QUOTED_BYTES);
     let code = line.split('#').next().unwrap_or_default();
-    let advice = if message.contains("duplicate key") || message.contains("too large") {
+    let advice = if message.contains("duplicate key") {
         message
+    } else if message.contains("overflowed") {
+        "the number is too large".to_owned()
     } else if let Some(advice) = misleading_character(line) {
         advice
     } else {

@@ -506,7 +506,7 @@ mod tests {
 
     #[test]
     fn sampled_calls_have_no_more_runs_by_chance_than_all_calls() {
-        use rand::{Rng, SeedableRng};
+        use rand::{RngExt, SeedableRng};
         let mut random = rand::rngs::SmallRng::seed_from_u64(1);
         let mut runs_of_three = |share: f64| {
             let factor = Sampling {

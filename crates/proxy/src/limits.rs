@@ -46,7 +46,7 @@ impl RunningCalls {
     /// `None`: `cap` calls are running.
     pub(crate) fn begin(&self, cap: Option<usize>) -> Option<CallSlot> {
         let one_more = |running| cap.is_none_or(|cap| running < cap).then_some(running + 1);
-        self.0.fetch_update(Relaxed, Relaxed, one_more).ok()?;
+        self.0.try_update(Relaxed, Relaxed, one_more).ok()?;
         Some(CallSlot(self.clone()))
     }
 }

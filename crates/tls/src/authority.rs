@@ -8,13 +8,16 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::Signer;
 use x509_cert::Certificate;
-use x509_cert::der::asn1::BitString;
+use x509_cert::der::asn1::{Any, BitString};
 use x509_cert::der::pem::LineEnding;
 use x509_cert::der::{Decode as _, Encode as _, EncodePem as _};
 use x509_cert::ext::pkix::{BasicConstraints, SubjectKeyIdentifier};
 
 use crate::files::provider;
 use crate::issue::IssueError;
+
+/// The place of the issuer in the body of a certificate of version 3 (RFC 5280, section 4.1).
+const ISSUER_FIELD: usize = 3;
 
 /// A CA with its private key.
 pub struct Authority {
@@ -45,11 +48,13 @@ impl Authority {
         let public = key.public_key().ok_or(IssueError::CaKey)?;
         let all = parse(certificates);
         let of_key = all.iter().filter(|each| {
-            let found = each.tbs_certificate.subject_public_key_info.to_der();
+            let found = each.tbs_certificate().subject_public_key_info().to_der();
             found.is_ok_and(|found| found == public.as_ref())
         });
         let certificate = of_key.max_by_key(|each| end(each)).ok_or(IssueError::OtherCa)?;
-        let constraints = certificate.tbs_certificate.get::<BasicConstraints>()?;
+        let constraints = certificate
+            .tbs_certificate()
+            .get_extension::<BasicConstraints>()?;
         if !constraints.map_or(is_root(certificate), |(_, constraints)| constraints.ca) {
             return Err(IssueError::NoCa);
         }
@@ -71,11 +76,11 @@ impl Authority {
             .ok_or(IssueError::CaKey)?;
         let upwards = std::iter::successors(Some(certificate), |below| {
             all.iter()
-                .find(|each| each.tbs_certificate.subject == below.tbs_certificate.issuer)
+                .find(|each| each.tbs_certificate().subject() == below.tbs_certificate().issuer())
         });
         let public = &certificate
-            .tbs_certificate
-            .subject_public_key_info
+            .tbs_certificate()
+            .subject_public_key_info()
             .subject_public_key;
         Ok(Self {
             key: CaKey {
@@ -100,20 +105,26 @@ impl Authority {
 
     /// Returns the certificate of `key` and the intermediate CAs, in PEM format.
     pub(crate) fn sign(&self, mut params: CertificateParams, key: &KeyPair) -> Result<String, IssueError> {
-        let ca = &self.certificate.tbs_certificate;
+        let ca = self.certificate.tbs_certificate();
         let mut issuer = CertificateParams::default();
-        if let Some((_, id)) = ca.get::<SubjectKeyIdentifier>()? {
-            issuer.key_identifier_method = KeyIdMethod::PreSpecified(id.0.into_bytes());
+        if let Some((_, id)) = ca.get_extension::<SubjectKeyIdentifier>()? {
+            issuer.key_identifier_method = KeyIdMethod::PreSpecified(id.0.into_bytes().into());
             params.use_authority_key_identifier_extension = true;
         }
         let draft = params
             .signed_by(key, &Issuer::new(issuer, &self.key))
             .map_err(IssueError::Other)?;
         // The issuer must be the subject of the CA byte for byte, and rcgen cannot write all names.
-        let mut certificate = Certificate::from_der(draft.der())?;
-        certificate.tbs_certificate.issuer = ca.subject.clone();
-        let signature = self.key.sign(&certificate.tbs_certificate.to_der()?);
-        certificate.signature = BitString::from_bytes(&signature.map_err(IssueError::Other)?)?;
+        let draft = Certificate::from_der(draft.der())?;
+        let mut fields = Vec::<Any>::from_der(&draft.tbs_certificate().to_der()?)?;
+        fields[ISSUER_FIELD] = Any::encode_from(ca.subject())?;
+        let signature = self.key.sign(&fields.to_der()?).map_err(IssueError::Other)?;
+        let parts = vec![
+            Any::encode_from(&fields)?,
+            Any::encode_from(draft.signature_algorithm())?,
+            Any::encode_from(&BitString::from_bytes(&signature)?)?,
+        ];
+        let certificate = Certificate::from_der(&parts.to_der()?)?;
         let chain = [&certificate].into_iter().chain(&self.intermediates);
         chain.map(|each| Ok(each.to_pem(LineEnding::LF)?)).collect()
     }
@@ -126,11 +137,15 @@ pub(crate) fn parse(text: &str) -> Vec<Certificate> {
 }
 
 fn is_root(certificate: &Certificate) -> bool {
-    certificate.tbs_certificate.subject == certificate.tbs_certificate.issuer
+    certificate.tbs_certificate().subject() == certificate.tbs_certificate().issuer()
 }
 
 fn end(certificate: &Certificate) -> SystemTime {
-    certificate.tbs_certificate.validity.not_after.to_system_time()
+    certificate
+        .tbs_certificate()
+        .validity()
+        .not_after
+        .to_system_time()
 }
 
 impl PublicKeyData for CaKey {

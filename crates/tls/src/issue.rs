@@ -147,8 +147,8 @@ impl Names {
     pub fn of(text: &str) -> Option<Self> {
         let (_, all) = parse(text)
             .first()?
-            .tbs_certificate
-            .get::<SubjectAltName>()
+            .tbs_certificate()
+            .get_extension::<SubjectAltName>()
             .ok()??;
         let mut names = Self::default();
         for name in all.0 {

@@ -108,7 +108,7 @@ impl NodeCertificates {
         if let Some((file, key)) = public {
             let certified = file.with_key(key)?;
             let parsed = Certificate::from_der(&certified.cert[0]).map_err(|error| file.unusable(error))?;
-            let validity = parsed.tbs_certificate.validity;
+            let validity = *parsed.tbs_certificate().validity();
             expiries.push(expiry(
                 "the public certificate",
                 file,
@@ -184,7 +184,7 @@ fn life_of(validity: Validity) -> Duration {
 fn life_of_chain(chain: &[CertificateDer<'_>], valid_until: SystemTime) -> Duration {
     let parsed = chain.iter().filter_map(|der| Certificate::from_der(der).ok());
     let ended = parsed
-        .map(|each| each.tbs_certificate.validity)
+        .map(|each| *each.tbs_certificate().validity())
         .filter(|each| end_of(*each) < valid_until);
     ended
         .max_by_key(|each| end_of(*each))
@@ -194,7 +194,7 @@ fn life_of_chain(chain: &[CertificateDer<'_>], valid_until: SystemTime) -> Durat
 /// Of the last to expire of the CAs that accept this chain. A renewed CA can be there twice.
 fn validity_of_ca(cas: Vec<CertificateDer<'_>>, chain: &[CertificateDer<'_>]) -> Option<Validity> {
     let accepting = |ca: CertificateDer<'_>| {
-        let validity = Certificate::from_der(&ca).ok()?.tbs_certificate.validity;
+        let validity = *Certificate::from_der(&ca).ok()?.tbs_certificate().validity();
         let mut alone = RootCertStore::empty();
         alone.add(ca).ok()?;
         ChainVerifier::new(alone.into()).valid_until(chain).ok()?;
@@ -214,8 +214,12 @@ fn issuers(chain: &[CertificateDer<'_>]) -> Vec<DistinguishedName> {
 
 /// What every client refuses. The node does not know which CAs they trust.
 fn flaw_of_public(der: &CertificateDer<'_>, parsed: &Certificate) -> Option<&'static str> {
-    let (validity, now) = (parsed.tbs_certificate.validity, SystemTime::now());
-    let usages = parsed.tbs_certificate.get::<ExtendedKeyUsage>().ok().flatten();
+    let (validity, now) = (*parsed.tbs_certificate().validity(), SystemTime::now());
+    let usages = parsed
+        .tbs_certificate()
+        .get_extension::<ExtendedKeyUsage>()
+        .ok()
+        .flatten();
     let has_host = EndEntityCert::try_from(der).is_ok_and(|names| names.valid_dns_names().next().is_some());
     if validity.not_after.to_system_time() < now {
         Some("it has expired")

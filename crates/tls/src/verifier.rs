@@ -72,8 +72,9 @@ impl ChainVerifier {
         let now = UnixTime::now();
         self.verify(certificate, intermediates, now)?;
         let parsed = chain.iter().filter_map(|der| Certificate::from_der(der).ok());
-        let ends = parsed
-            .map(|each| each.tbs_certificate.validity.not_after.to_unix_duration() + Duration::from_secs(1));
+        let ends = parsed.map(|each| {
+            each.tbs_certificate().validity().not_after.to_unix_duration() + Duration::from_secs(1)
+        });
         // A file can have intermediate CAs that the chain does not need.
         let ends = ends.filter(|end| {
             let at = UnixTime::since_unix_epoch(*end);

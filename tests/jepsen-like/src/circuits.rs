@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use brama_proto::v1;
-use rand::Rng;
+use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
 use crate::rules::{Lasts, Options};
@@ -71,7 +71,7 @@ impl Opening {
 impl Circuits {
     /// Creates `count` circuits whose openings last between 0.2 and 4 s. Every second one has a
     /// scope.
-    pub fn random(count: usize, rng: &mut impl Rng) -> Self {
+    pub fn random(count: usize, rng: &mut impl RngExt) -> Self {
         let circuit = |index: usize| {
             let opening = if rng.random_bool(0.5) {
                 Opening::Fixed(rng.random_range(200..1500))
@@ -104,7 +104,7 @@ impl Circuits {
     /// Adds `count` circuits that inherit the length of their openings: from a profile, or else
     /// from the global options, which must set [`GLOBAL_EXPIRY_MS`].
     #[must_use]
-    pub fn with_inherited(mut self, count: usize, rng: &mut impl Rng) -> Self {
+    pub fn with_inherited(mut self, count: usize, rng: &mut impl RngExt) -> Self {
         let first = self.len();
         let circuit = |index| Spec {
             name: name(index),
@@ -126,7 +126,7 @@ impl Circuits {
     }
 
     /// Other options for a circuit, of the kind that it has.
-    pub fn other_options(&self, index: CircuitIndex, rng: &mut impl Rng) -> Options {
+    pub fn other_options(&self, index: CircuitIndex, rng: &mut impl RngExt) -> Options {
         let mut options = random_options(rng);
         if self.inherits_openings(index) {
             options = Options {
@@ -223,7 +223,7 @@ pub fn policy_of(opening: Opening) -> v1::Policy {
 }
 
 /// Random options in the same ranges as in [`Circuits::random`].
-fn random_options(rng: &mut impl Rng) -> Options {
+fn random_options(rng: &mut impl RngExt) -> Options {
     let lasts = if rng.random_bool(0.5) {
         Options {
             expiry: Some(Lasts::Ms(rng.random_range(200..1500))),

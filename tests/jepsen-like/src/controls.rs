@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use brama_proto::v1;
-use rand::Rng;
+use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
 use crate::circuits::{CircuitIndex, TEAM_KEY, expiry, team};
@@ -173,7 +173,7 @@ impl Selection {
     }
 
     /// Selects some of the circuits of a run by what never changes.
-    pub fn random_binding(rng: &mut impl Rng) -> Self {
+    pub fn random_binding(rng: &mut impl RngExt) -> Self {
         let mut one_of = |patterns: [&str; 3]| Some(patterns[rng.random_range(0..3)].to_owned());
         match one_of(["scope", "identifier", "team"]).as_deref() {
             Some("scope") => Self {
@@ -193,7 +193,7 @@ impl Selection {
     }
 
     /// Selects some of the circuits of a run, also by state and mode.
-    pub fn random(rng: &mut impl Rng) -> Self {
+    pub fn random(rng: &mut impl RngExt) -> Self {
         let mut selection = Self::random_binding(rng);
         if rng.random_bool(0.3) {
             selection.states = vec![rng.random_range(1..=3)];

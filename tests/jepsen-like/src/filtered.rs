@@ -12,7 +12,7 @@ use brama_proto::v1::subscribe_response::Message;
 use brama_proto::{VOCABULARY, v1};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
 use crate::circuits::{Circuits, TEAM_KEY};

@@ -10,7 +10,7 @@ use brama_proto::v1::subscribe_request::From as Start;
 use brama_proto::v1::subscribe_response::Message;
 use brama_proto::{VOCABULARY, v1};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;

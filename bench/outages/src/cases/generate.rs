@@ -7,7 +7,7 @@ use brama_core::policy::{Expiry, Policy};
 use clap::{Args, ValueEnum};
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{Case, Fault, Kind, LONGEST_CALL, Process, QuickPath, Spacing};
 use crate::fleet::{Nonsense, Stall};

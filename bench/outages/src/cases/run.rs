@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Case, Fault, Kind, LONGEST_CALL};
 use crate::simulation::{Answer, Ending, Load, Request, Shape};

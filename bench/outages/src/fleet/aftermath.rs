@@ -10,7 +10,7 @@ use brama_core::limits::MAX_FIRE;
 use brama_core::status::condition::Condition;
 use brama_core::status::shedding::SheddingCause;
 use brama_core::{Batch, ClusterTime, Command, Machine};
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::SmallRng;
 
 use super::network::CIRCUIT;

@@ -12,7 +12,7 @@ use brama_core::limits::MAX_FIRE;
 use brama_core::{Batch, ClusterTime, Command, Machine};
 use brama_fleet::LocalState;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::aftermath::{self, Logged};
 use super::network::{self, Alarm, CIRCUIT};

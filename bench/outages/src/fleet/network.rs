@@ -7,7 +7,7 @@ use brama_core::command::reply::Admission;
 use brama_core::command::{PermitId, ReportBatch};
 use brama_core::{CircuitName, ClusterTime};
 use brama_proto::v1;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Event, Fleet};
 use crate::simulation::Clock;

@@ -11,7 +11,7 @@ use brama_client::admission::{
 use brama_core::command::{ClientName, PermitId, ReportBatch, SessionStamp};
 use brama_core::limits::SESSION_IDLE_MS;
 use brama_proto::v1;
-use rand::Rng;
+use rand::RngExt;
 
 use super::network::{self, Alarm, Body, CIRCUIT, Request as SyncRequest, Response};
 use super::{Event, Fleet, Nonsense};

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::view::SheddingRejection;
 
@@ -19,7 +19,7 @@ impl Backlog {
     pub(super) fn push(
         &mut self,
         advice: &SheddingRejection,
-        random: &mut impl Rng,
+        random: &mut impl RngExt,
         now: Instant,
     ) -> Duration {
         if advice.spacing.is_zero() {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use brama_core::circuit::StateName;
 use brama_core::command::PermitId;
 use brama_core::command::reply::Admission;
-use rand::Rng;
+use rand::RngExt;
 
 use super::gate::{Gate, OnUnreachable, Phase};
 use super::probes::NoAnswer;

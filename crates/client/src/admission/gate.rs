@@ -9,7 +9,7 @@ use brama_core::circuit::StateName;
 use brama_core::policy::EffectivePolicy;
 use brama_proto::v1;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::abandoned::Abandonment;
 use super::advice::Advice;

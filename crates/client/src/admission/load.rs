@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use brama_core::limits::MAX_CALL_MS;
 use brama_core::report::Load;
 use brama_proto::v1::RunningLimit;
-use rand::Rng;
+use rand::RngExt;
 
 /// The length of a period while there is no limit.
 const MAX_CALL: Duration = Duration::from_secs(600);
@@ -42,7 +42,7 @@ pub(super) struct LoadMeter {
 
 impl LoadMeter {
     /// Whether a call passes the limit's share, slots and rate. If so, it takes a token.
-    pub(super) fn admits(&mut self, limit: &RunningLimit, random: &mut impl Rng, now: Instant) -> bool {
+    pub(super) fn admits(&mut self, limit: &RunningLimit, random: &mut impl RngExt, now: Instant) -> bool {
         self.advance_periods(Duration::from_millis(limit.max_call_ms), now);
         let slots = (limit.running + self.draw).floor().max(1.0);
         if random.random::<f64>() >= limit.share || f64::from(self.running()) >= slots {
@@ -73,7 +73,7 @@ impl LoadMeter {
     }
 
     /// Frees the slot of a call that began in `period`, unless the call has lost it already.
-    pub(super) fn end(&mut self, period: u32, took: Duration, random: &mut impl Rng) {
+    pub(super) fn end(&mut self, period: u32, took: Duration, random: &mut impl RngExt) {
         if self.needs_calls() {
             self.quick = if took < QUICK { self.quick + 1 } else { 0 };
         }

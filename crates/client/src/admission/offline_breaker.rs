@@ -23,7 +23,7 @@ use brama_core::report::Summary;
 use brama_core::status::mode::Mode;
 use brama_core::{CircuitName, ClusterTime, FeatureLevel, Machine, Metadata, Refusal};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::offline_breaker::policy::{as_defaults, for_one_reporter, without_inheritance};
 use super::outcomes::pending_item::PendingItem;

@@ -8,7 +8,7 @@
 use std::time::{Duration, Instant};
 
 use brama_core::command::PermitId;
-use rand::Rng;
+use rand::RngExt;
 
 use super::siblings::{ProbeEnd, SIBLING_AGE, Siblings};
 
@@ -114,7 +114,7 @@ impl Probes {
         &mut self,
         free_in: Option<Duration>,
         min: Duration,
-        random: &mut impl Rng,
+        random: &mut impl RngExt,
         now: Instant,
     ) {
         let doubled = MIN_PAUSE.saturating_mul(1 << self.refusals.min(16));

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use brama_core::command::ReportItem;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// The shortest average time between early reports. A batch with one outcome costs the cluster
 /// about as much as one with many.

@@ -9,7 +9,7 @@ use brama_core::circuit::StateName;
 use brama_core::command::query::CircuitStatus;
 use brama_core::policy::Policy;
 use brama_proto::v1;
-use rand::Rng;
+use rand::RngExt;
 
 use super::gate::{Gate, Phase};
 use super::offline_breaker::OfflineBreaker;

@@ -5,12 +5,12 @@
 
 use std::cell::RefCell;
 
+use rand::RngExt;
 use rand::distr::{Distribution, StandardUniform};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
 
 thread_local! {
-    static GENERATOR: RefCell<SmallRng> = RefCell::new(SmallRng::from_os_rng());
+    static GENERATOR: RefCell<SmallRng> = RefCell::new(rand::make_rng());
 }
 
 /// A random value: each number or id is equally likely, and an `f64` is at least 0 and less than 1.

@@ -171,7 +171,7 @@ async fn no_way_to_end_a_call_sends_the_text_of_its_error() {
     );
     let inner = async { Ok::<_, io::Error>(Err::<(), _>(io::Error::other(MARKER))) };
     let of_inner = circuit.call_with(inner, |result| Classified::from_result(result.as_ref().unwrap()));
-    assert_eq!(test.reason_of(of_inner).await, "std::io::error::Error");
+    assert_eq!(test.reason_of(of_inner).await, "core::io::error::Error");
 
     let classify = || Classified::from_error(&io::Error::other(MARKER));
     let of_other_thread = std::thread::spawn(classify).join().unwrap();

@@ -60,10 +60,8 @@ impl Test {
 
     /// The rule that opened the circuit.
     fn opened_by(&self) -> Option<RuleKind> {
-        let events = self.cluster.events().into_iter();
-        let opened = events
-            .filter(|event| event.kind == EventKind::CircuitOpened)
-            .last()?;
+        let mut events = self.cluster.events().into_iter();
+        let opened = events.rfind(|event| event.kind == EventKind::CircuitOpened)?;
         Some(opened.details.as_ref()?.rule.as_ref()?.kind)
     }
 }

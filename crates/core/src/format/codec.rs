@@ -29,7 +29,7 @@ pub enum CodecError {
         /// The expected type.
         what: &'static str,
         /// The error of postcard.
-        source: postcard::Error,
+        source: feature_level::DecodeError,
     },
     /// More bytes follow than expected.
     #[error("{bytes} unexpected bytes after the {what}")]

@@ -214,8 +214,8 @@ mod tests {
         #[test]
         fn has_the_encoding_of_a_map(map: BTreeMap<String, String>) {
             let metadata: Metadata = map.iter().collect();
-            let bytes = postcard::to_stdvec(&metadata).unwrap();
-            prop_assert_eq!(&bytes, &postcard::to_stdvec(&map).unwrap());
+            let bytes = postcard::to_vec(&metadata).unwrap();
+            prop_assert_eq!(&bytes, &postcard::to_vec(&map).unwrap());
             prop_assert_eq!(postcard::from_bytes::<Metadata>(&bytes).unwrap(), metadata);
         }
 

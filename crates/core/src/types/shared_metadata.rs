@@ -86,8 +86,8 @@ mod tests {
             let shared = SharedMetadata::from(metadata.clone());
             assert_eq!(*shared, metadata);
             assert_eq!(shared.is_empty(), metadata.is_empty());
-            let bytes = postcard::to_stdvec(&metadata).expect("an encoding");
-            assert_eq!(postcard::to_stdvec(&shared).expect("an encoding"), bytes);
+            let bytes = postcard::to_vec(&metadata).expect("an encoding");
+            assert_eq!(postcard::to_vec(&shared).expect("an encoding"), bytes);
             assert_eq!(
                 postcard::from_bytes::<SharedMetadata>(&bytes).expect("metadata"),
                 shared

@@ -16,7 +16,7 @@ pub(super) fn print(terminal: &Terminal, results: &Results) {
 
 fn phases(results: &Results) -> String {
     let mut table = Table::new();
-    table.load_preset(presets::UTF8_HORIZONTAL_ONLY);
+    table.load_style(presets::UTF8_HORIZONTAL_ONLY);
     table.set_header(["phase", "duration", "succeeded", "failed", "replicas"]);
     for phase in &results.phases {
         table.add_row([
@@ -35,7 +35,7 @@ fn phases(results: &Results) -> String {
 
 fn measurements(results: &Results) -> String {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING);
+    table.load_style(presets::NOTHING);
     table.add_row([
         "time until a replica stopped calling, median".to_owned(),
         millis(results.stop_delays.median()),

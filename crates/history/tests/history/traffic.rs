@@ -1,6 +1,6 @@
 //! Random traffic and random policies.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
 
 use brama_core::Name;

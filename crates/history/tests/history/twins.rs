@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use brama_core::command::{ReportBatch, ReportItem, SetMode};
 use brama_core::event::EventKind;

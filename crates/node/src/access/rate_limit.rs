@@ -34,7 +34,7 @@ impl RateLimit {
         let nanos = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let now = nanos(self.created.elapsed());
         let burst = nanos(BURST).max(self.interval);
-        let counted = self.paid_until.fetch_update(Relaxed, Relaxed, |paid_until| {
+        let counted = self.paid_until.try_update(Relaxed, Relaxed, |paid_until| {
             let next = paid_until.max(now) + self.interval;
             (next <= now + burst).then_some(next)
         });

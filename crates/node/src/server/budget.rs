@@ -161,8 +161,7 @@ fn resize(
         return Ok(());
     }
     let grown = |used: usize| Some(used + wanted - *held).filter(|used| used + spare <= max);
-    used.fetch_update(Relaxed, Relaxed, grown)
-        .map_err(|_| OverBudget)?;
+    used.try_update(Relaxed, Relaxed, grown).map_err(|_| OverBudget)?;
     *held = wanted;
     Ok(())
 }

@@ -54,7 +54,7 @@ impl ProxyVariables {
         let upstream = &settings.upstream;
         let ask = |proxy: &str| {
             let matcher = Matcher::builder().https(proxy.trim()).no(&self.no_proxy);
-            matcher.build().intercept(&upstream.url)
+            matcher.build_lossy().intercept(&upstream.url)
         };
         Ok(Way::Direct(if self.https_proxy.trim().is_empty() {
             "HTTPS_PROXY is not set"

@@ -35,8 +35,8 @@ impl Verifier {
 /// A listed certificate must still be valid now, and name the host.
 fn check_listed(der: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) -> Result<(), Error> {
     let parsed = Certificate::from_der(der).map_err(|_| CertificateError::BadEncoding)?;
-    let fields = parsed.tbs_certificate;
-    let [not_before, not_after] = [fields.validity.not_before, fields.validity.not_after]
+    let fields = parsed.tbs_certificate();
+    let [not_before, not_after] = [fields.validity().not_before, fields.validity().not_after]
         .map(|time| UnixTime::since_unix_epoch(time.to_unix_duration()));
     if now < not_before {
         return Err(CertificateError::NotValidYetContext {
@@ -48,8 +48,9 @@ fn check_listed(der: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) 
     if now > not_after {
         return Err(CertificateError::ExpiredContext { time: now, not_after }.into());
     }
-    let has_names = (fields.extensions.iter().flatten()).any(|it| it.extn_id == ID_CE_SUBJECT_ALT_NAME);
-    let mut subject = fields.subject.0.iter().flat_map(|part| part.0.iter());
+    let has_names =
+        (fields.extensions().into_iter().flatten()).any(|it| it.extn_id == ID_CE_SUBJECT_ALT_NAME);
+    let mut subject = fields.subject().iter();
     let host = name.to_str();
     if !has_names
         && subject.any(|it| it.oid == COMMON_NAME && it.value.value().eq_ignore_ascii_case(host.as_bytes()))

@@ -50,11 +50,11 @@ pub fn find_binary() -> anyhow::Result<PathBuf> {
         return Ok(path.into());
     }
     let me = std::env::current_exe()?;
-    // The program is target/debug/brama-faults, or a test such as target/debug/deps/scenarios-0123.
+    // The program is target/debug/brama-faults, or a test in target/debug/build/CRATE/HASH/out.
     let found = me
         .ancestors()
         .skip(1)
-        .take(2)
+        .take(5)
         .map(|folder| folder.join("brama"))
         .find(|path| path.is_file());
     found.with_context(|| {

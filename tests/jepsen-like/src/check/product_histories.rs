@@ -16,7 +16,7 @@ use brama_core::{Batch, CircuitName, ClusterTime, FeatureLevel, Machine};
 use brama_harness::size::size;
 use brama_proto::{VOCABULARY, convert, v1};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{Evidence, product_commands};
 use crate::circuits::{CircuitIndex, Circuits, GLOBAL_EXPIRY_MS};

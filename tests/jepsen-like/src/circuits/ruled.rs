@@ -6,7 +6,7 @@
 
 use brama_proto::v1;
 use brama_proto::v1::class_rule::Kind;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{CircuitIndex, Circuits, Opening, Spec, name, policy_of};
 use crate::rules::Options;
@@ -21,7 +21,7 @@ impl Circuits {
     /// Adds `count` circuits with random rules. With at least eight, each option is set in one of
     /// them.
     #[must_use]
-    pub fn with_rules(mut self, count: usize, rng: &mut impl Rng) -> Self {
+    pub fn with_rules(mut self, count: usize, rng: &mut impl RngExt) -> Self {
         let first = self.len();
         self.extend((first..first + count).map(|index| ruled(index, rng)));
         self
@@ -40,7 +40,7 @@ impl Circuits {
     }
 
     /// A policy with these options. It also has random rules if the circuit has some.
-    pub fn with_random_rules<R: Rng>(
+    pub fn with_random_rules<R: RngExt>(
         &self,
         index: CircuitIndex,
         options: Options,
@@ -66,7 +66,7 @@ impl Circuits {
 }
 
 /// A circuit whose rule depends on its position.
-fn ruled<R: Rng>(index: CircuitIndex, rng: &mut R) -> Spec {
+fn ruled<R: RngExt>(index: CircuitIndex, rng: &mut R) -> Spec {
     let opening = Opening::Doubling {
         initial: rng.random_range(100..300),
         max: rng.random_range(500..1500),
@@ -105,7 +105,7 @@ fn has_reporters(index: CircuitIndex) -> bool {
 
 /// How a circuit returns from open to closed. Circuits at even positions have a ramp, and the
 /// others a limit of the half-open state.
-fn recovery(policy: &mut v1::Policy, index: CircuitIndex, rng: &mut impl Rng) {
+fn recovery(policy: &mut v1::Policy, index: CircuitIndex, rng: &mut impl RngExt) {
     policy.half_open_failures = Some(rng.random_range(1..=3));
     policy.expiry_jitter = Some([0.0, 0.3, 1.0][rng.random_range(0..3)]);
     if index.is_multiple_of(2) {
@@ -118,11 +118,11 @@ fn recovery(policy: &mut v1::Policy, index: CircuitIndex, rng: &mut impl Rng) {
     }
 }
 
-fn retry_after(policy: &mut v1::Policy, _: &mut impl Rng) {
+fn retry_after(policy: &mut v1::Policy, _: &mut impl RngExt) {
     policy.honor_retry_after = Some(true);
 }
 
-fn classes(policy: &mut v1::Policy, rng: &mut impl Rng) {
+fn classes(policy: &mut v1::Policy, rng: &mut impl RngExt) {
     let kinds = [
         ("timeout", Kind::MaxAttempts(rng.random_range(2..=4))),
         ("404", Kind::Ignored(true)),
@@ -134,18 +134,18 @@ fn classes(policy: &mut v1::Policy, rng: &mut impl Rng) {
     });
 }
 
-fn failure_rate(policy: &mut v1::Policy, rng: &mut impl Rng) {
+fn failure_rate(policy: &mut v1::Policy, rng: &mut impl RngExt) {
     policy.window = Some(window(rng));
     policy.minimum_calls = Some(rng.random_range(5..=20));
     policy.failure_rate_threshold = Some(rng.random_range(0.4..0.8));
 }
 
-fn failure_count(policy: &mut v1::Policy, rng: &mut impl Rng) {
+fn failure_count(policy: &mut v1::Policy, rng: &mut impl RngExt) {
     policy.window = Some(window(rng));
     policy.failure_count_threshold = Some(rng.random_range(6..=20));
 }
 
-fn slow_calls(policy: &mut v1::Policy, rng: &mut impl Rng) {
+fn slow_calls(policy: &mut v1::Policy, rng: &mut impl RngExt) {
     policy.window = Some(window(rng));
     policy.minimum_calls = Some(rng.random_range(5..=15));
     policy.slow_call_duration_ms = Some(rng.random_range(1..100));
@@ -153,12 +153,12 @@ fn slow_calls(policy: &mut v1::Policy, rng: &mut impl Rng) {
     policy.slow_as_failure = Some(rng.random_bool(0.5));
 }
 
-fn reporters(policy: &mut v1::Policy, rng: &mut impl Rng) {
+fn reporters(policy: &mut v1::Policy, rng: &mut impl RngExt) {
     policy.min_reporters = Some(rng.random_range(2..=3));
 }
 
 /// Short enough that calls leave it during the run.
-fn window(rng: &mut impl Rng) -> v1::Window {
+fn window(rng: &mut impl RngExt) -> v1::Window {
     let kind = if rng.random_bool(0.6) {
         v1::window::Kind::Ms(rng.random_range(1000..3000))
     } else {

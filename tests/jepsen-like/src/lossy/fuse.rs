@@ -7,10 +7,10 @@ use std::ffi::OsStr;
 use std::time::{Duration, SystemTime};
 
 use fuser::{
-    BsdFileFlags, Errno as FuseErrno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
-    INodeNo, KernelConfig, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow,
-    WriteFlags,
+    Errno as FuseErrno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
+    INodeNo, KernelConfig, LockOwner, Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext,
+    SetAttr, TimeOrNow, WriteFlags,
 };
 use nix::errno::Errno;
 
@@ -129,28 +129,40 @@ impl Filesystem for Fuse {
         &self,
         _: &Request,
         ino: INodeNo,
-        mode: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
-        match self.set_attributes(ino.0, mode, size, mtime) {
+        match self.set_attributes(
+            ino.0,
+            changes.mode.map(|mode| mode.bits().into()),
+            changes.size,
+            changes.mtime,
+        ) {
             Ok(found) => reply.attr(&NEVER, &attributes(found)),
             Err(error) => reply.error(to_fuse(error)),
         }
     }
 
-    fn mkdir(&self, _: &Request, parent: INodeNo, name: &OsStr, mode: u32, umask: u32, reply: ReplyEntry) {
-        match self.make(parent, name, Node::Folder(Folder::default()), mode, umask) {
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        umask: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
+        match self.make(
+            parent,
+            name,
+            Node::Folder(Folder::default()),
+            mode.bits().into(),
+            umask.bits().into(),
+        ) {
             Ok(made) => reply.entry(&NEVER, &attributes(made), Generation(0)),
             Err(error) => reply.error(to_fuse(error)),
         }
@@ -172,6 +184,7 @@ impl Filesystem for Fuse {
         newparent: INodeNo,
         newname: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         answer(self.rename((parent, newparent), name, newname, flags), reply);
@@ -182,12 +195,15 @@ impl Filesystem for Fuse {
         _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        umask: u32,
-        _: i32,
+        mode: Mode,
+        umask: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        match self.create(parent, name, mode, umask) {
+        match self.create(parent, name, mode.bits().into(), umask.bits().into()) {
             Ok((made, handle)) => reply.created(
                 &NEVER,
                 &attributes(made),
@@ -199,7 +215,7 @@ impl Filesystem for Fuse {
         }
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         let mut state = self.disk.lock();
         match state.check().and_then(|()| state.store.attributes(ino.0)) {
             Ok(_) => {
@@ -340,7 +356,16 @@ impl Filesystem for Fuse {
         reply.ok();
     }
 
-    fn fallocate(&self, _: &Request, _: INodeNo, _: FileHandle, _: u64, _: u64, _: i32, reply: ReplyEmpty) {
+    fn fallocate(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        _: u64,
+        _: u64,
+        _: FallocateFlags,
+        reply: ReplyEmpty,
+    ) {
         reply.error(FuseErrno::EOPNOTSUPP);
     }
 }

@@ -10,7 +10,7 @@
 //! makes a size durable before the data, here a file can end in zeros instead.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::file::{PAGE, SECTOR};
 

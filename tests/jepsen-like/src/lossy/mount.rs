@@ -148,12 +148,12 @@ impl Drop for LossyMount {
         // A killed process that waits for an answer cannot end before it receives one.
         self.disk.heal();
         self.disk.release();
-        let Some(BackgroundSession { guard, .. }) = self.session.take() else {
+        let Some(session) = self.session.take() else {
             return;
         };
         match self.unmount() {
             Ok(()) => {
-                let _ = guard.join();
+                let _ = session.join();
             }
             Err(error) => {
                 eprintln!(

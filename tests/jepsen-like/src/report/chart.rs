@@ -4,7 +4,7 @@
 //! has no classes, which are needed for the dark theme, and no titles, which show values under the
 //! pointer.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use plotters::coord::combinators::{IntoLogRange, LogCoord};
 use plotters::coord::ranged1d::{BoldPoints, Ranged};
 use plotters::coord::types::RangedCoordf64;
@@ -83,7 +83,7 @@ impl Axis {
     }
 
     /// The grid, the numbers and the name of a vertical axis.
-    pub(super) fn upwards(&self, name: &str) -> Markup {
+    pub(super) fn upwards(&self, name: &str) -> Html {
         let (bottom, top) = self.places;
         let middle = (bottom + top) / 2.0;
         html! {
@@ -97,7 +97,7 @@ impl Axis {
     }
 
     /// The numbers and the name of a time axis, with grid lines up to `top`.
-    pub(super) fn along(&self, top: f64, bottom: f64) -> Markup {
+    pub(super) fn along(&self, top: f64, bottom: f64) -> Html {
         html! {
             @for tick in self.ticks(TICKS_OF_TIME) {
                 @let x = self.at(tick);
@@ -111,7 +111,7 @@ impl Axis {
 }
 
 /// A chart with a title and a description for screen readers.
-pub(super) fn chart(id: &str, title: &str, says: &str, height: f64, content: Markup) -> Markup {
+pub(super) fn chart(id: &str, title: &str, says: &str, height: f64, content: Html) -> Html {
     html! {
         div class="chart" {
             svg id=(id) viewBox={ "0 0 " (WIDTH) " " (height) } width=(WIDTH) height=(height) role="img"
@@ -125,7 +125,7 @@ pub(super) fn chart(id: &str, title: &str, says: &str, height: f64, content: Mar
 }
 
 /// A legend with the class and the meaning of each colour.
-pub(super) fn legend(entries: &[(&str, &str)]) -> Markup {
+pub(super) fn legend(entries: &[(&str, &str)]) -> Html {
     html! {
         ul class="legend" {
             @for (class, name) in entries {
@@ -147,7 +147,7 @@ pub(super) fn legend(entries: &[(&str, &str)]) -> Markup {
 }
 
 /// Shaded areas behind a chart for the times of faults.
-pub(super) fn shades(faults: &[FaultBar], time: &Axis, top: f64, bottom: f64) -> Markup {
+pub(super) fn shades(faults: &[FaultBar], time: &Axis, top: f64, bottom: f64) -> Html {
     html! {
         @for fault in faults {
             @let from = time.at(seconds(fault.from));
@@ -160,7 +160,7 @@ pub(super) fn shades(faults: &[FaultBar], time: &Axis, top: f64, bottom: f64) ->
 }
 
 /// A line through these points.
-pub(super) fn line(class: &str, points: &[(f64, f64)]) -> Markup {
+pub(super) fn line(class: &str, points: &[(f64, f64)]) -> Html {
     let path: Vec<_> = points.iter().map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
     html! { polyline class=(class) points=(path.join(" ")) {} }
 }

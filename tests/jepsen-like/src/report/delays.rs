@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use brama_proto::v1::{EventType, State};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Report;
 use super::bins::{Bins, Percentiles, ms, seconds};
@@ -26,7 +26,7 @@ const LEGEND: [(&str, &str); 4] = [
 ];
 
 /// The time from the first attempt to the answer, for all acknowledged operations.
-pub(super) fn latency(report: &Report<'_>, bins: Bins) -> Markup {
+pub(super) fn latency(report: &Report<'_>, bins: Bins) -> Html {
     let answered = report.evidence.ops.iter().filter(|op| op.is_ok());
     let percentiles = bins.percentiles(answered.map(|op| (op.ended, op.ended.saturating_sub(op.started))));
     if percentiles.is_empty() {
@@ -43,7 +43,7 @@ pub(super) fn latency(report: &Report<'_>, bins: Bins) -> Markup {
 
 /// The time from the acknowledgement to the arrival of the event: at the first subscriber, and at
 /// the last one if that is known.
-pub(super) fn lag(report: &Report<'_>, bins: Bins) -> Markup {
+pub(super) fn lag(report: &Report<'_>, bins: Bins) -> Html {
     let evidence = report.evidence;
     let lag = |arrived: &dyn Fn(u64) -> Option<Micros>| {
         let lags = evidence.ops.iter().filter_map(|op| {
@@ -88,7 +88,7 @@ struct Content {
 }
 
 impl Content {
-    fn draw(&self, report: &Report<'_>, bins: Bins, percentiles: &[Percentiles]) -> Markup {
+    fn draw(&self, report: &Report<'_>, bins: Bins, percentiles: &[Percentiles]) -> Html {
         let time = Axis::time(bins.seconds());
         let bottom = TOP + HEIGHT;
         let value = axis(
@@ -139,7 +139,7 @@ impl Content {
 }
 
 /// All openings that ended by their expiry, with their delay by cluster time.
-pub(super) fn lateness(report: &Report<'_>, bins: Bins) -> Markup {
+pub(super) fn lateness(report: &Report<'_>, bins: Bins) -> Html {
     let late = late(report.evidence);
     if late.is_empty() {
         return html! { p class="none" { "No opening ended by its expiry." } };

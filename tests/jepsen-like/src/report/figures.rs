@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::Report;
 use super::bins::EndedOps;
@@ -57,7 +57,7 @@ pub(super) fn verdict(findings: &Findings) -> (&'static str, &'static str, Strin
 }
 
 /// The most important numbers of the run.
-pub(super) fn cards(report: &Report<'_>, lasted: f64) -> Markup {
+pub(super) fn cards(report: &Report<'_>, lasted: f64) -> Html {
     let mut ended = EndedOps::default();
     for op in report.evidence.ops.iter() {
         ended.add(&op.outcome);
@@ -78,7 +78,7 @@ pub(super) fn cards(report: &Report<'_>, lasted: f64) -> Markup {
 }
 
 /// All broken guarantees and inconclusive checks.
-pub(super) fn problems(findings: &Findings) -> Markup {
+pub(super) fn problems(findings: &Findings) -> Html {
     html! {
         @for (guarantee, all) in findings.all_broken() {
             section class="problem broken" {
@@ -99,7 +99,7 @@ pub(super) fn problems(findings: &Findings) -> Markup {
 }
 
 /// A table of the guarantees, with the checks, the amount of evidence and the result.
-pub(super) fn guarantees(findings: &Findings) -> Markup {
+pub(super) fn guarantees(findings: &Findings) -> Html {
     let mut checked: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (guarantee, what) in findings.all_checked() {
         checked.entry(guarantee).or_default().push(what);
@@ -125,7 +125,7 @@ pub(super) fn guarantees(findings: &Findings) -> Markup {
 }
 
 /// The measurements of the run, and the reasons of refusals.
-pub(super) fn figures(report: &Report<'_>) -> Markup {
+pub(super) fn figures(report: &Report<'_>) -> Html {
     let refusals = refusals(report.evidence);
     html! {
         (pairs(report.findings.all_figures().iter().map(|(name, value)| (name.as_str(), value.as_str()))))
@@ -140,7 +140,7 @@ pub(super) fn figures(report: &Report<'_>) -> Markup {
 }
 
 /// A table of names and values.
-pub(super) fn pairs<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Markup {
+pub(super) fn pairs<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> Html {
     html! {
         div class="wide" { table { tbody {
             @for (name, value) in pairs { tr { th scope="row" { (name) } td { (value) } } }

@@ -1,13 +1,13 @@
 //! The sections of the page.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::bins::Bins;
 use super::{Report, delays, figures, timeline};
 
 const STYLE: &str = include_str!("style.css");
 
-pub(super) fn page(report: &Report<'_>) -> Markup {
+pub(super) fn page(report: &Report<'_>) -> Html {
     let faults_end = report.faults.iter().map(|fault| fault.until).max().unwrap_or(0);
     let bins = Bins::of(report.evidence, faults_end);
     let (class, word, means) = figures::verdict(report.findings);
@@ -41,7 +41,7 @@ pub(super) fn page(report: &Report<'_>) -> Markup {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
                 title { (word) ": " (report.title) ", seed " (report.seed) }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body {
                 header {
@@ -56,7 +56,7 @@ pub(super) fn page(report: &Report<'_>) -> Markup {
                 main {
                     (figures::problems(report.findings))
                     @for drawing in &report.drawings {
-                        section class="drawing" { h2 { (drawing.title) } div class="chart" { (PreEscaped(&drawing.fragment)) } }
+                        section class="drawing" { h2 { (drawing.title) } div class="chart" { (Html::from_already_escaped(drawing.fragment.clone())) } }
                     }
                     @for (id, title, content) in &sections {
                         section id=(id) { h2 { (title) } (content) }
@@ -67,7 +67,7 @@ pub(super) fn page(report: &Report<'_>) -> Markup {
     }
 }
 
-fn again(report: &Report<'_>) -> Markup {
+fn again(report: &Report<'_>) -> Html {
     let options = report
         .options
         .iter()
@@ -81,7 +81,7 @@ fn again(report: &Report<'_>) -> Markup {
     }
 }
 
-fn files(report: &Report<'_>) -> Markup {
+fn files(report: &Report<'_>) -> Html {
     html! {
         @if report.files.is_empty() {
             p class="none" { "Histories, events and logs of this run were not kept." }

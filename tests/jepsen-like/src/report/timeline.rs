@@ -1,6 +1,6 @@
 //! The timeline of a run: ended operations, in total and by kind, with the faults.
 
-use maud::{Markup, PreEscaped, html};
+use maud::{Html, html};
 
 use super::bins::{Bins, EndedOps, seconds};
 use super::chart::{Axis, FOOT, LEFT, chart, legend, number, shades, tenths};
@@ -23,7 +23,7 @@ pub(super) const LEGEND: [(&str, &str); 5] = [
     ("bar unproven", "a fault without visible effect"),
 ];
 
-pub(super) fn timeline(report: &Report<'_>, bins: Bins) -> Markup {
+pub(super) fn timeline(report: &Report<'_>, bins: Bins) -> Html {
     let time = Axis::time(bins.seconds());
     let kinds = bins.ended(&report.evidence.ops);
     let all: Vec<_> = (0..bins.count)
@@ -75,7 +75,7 @@ pub(super) fn timeline(report: &Report<'_>, bins: Bins) -> Markup {
 }
 
 /// One interval: acknowledged operations, with refused and unknown ones stacked on top.
-fn stack(ended: EndedOps, bin: usize, bins: Bins, time: &Axis, rate: &Axis) -> Markup {
+fn stack(ended: EndedOps, bin: usize, bins: Bins, time: &Axis, rate: &Axis) -> Html {
     let from = seconds(bins.start(bin));
     let x = time.at(from);
     let width = tenths((time.at(from + seconds(bins.width)) - x - 0.5).max(0.5));
@@ -105,7 +105,7 @@ fn stack(ended: EndedOps, bin: usize, bins: Bins, time: &Axis, rate: &Axis) -> M
 }
 
 /// One row with the operations of a kind, as areas.
-fn of_kind(kind: &str, all: &[EndedOps], bins: Bins, time: &Axis, top: f64) -> Markup {
+fn of_kind(kind: &str, all: &[EndedOps], bins: Bins, time: &Axis, top: f64) -> Html {
     let most = all.iter().map(|ended| ended.all()).max().unwrap_or(0);
     let scale = Axis::from_zero(a_second(most, bins), top + 4.0, top + ROW - 2.0);
     let total = all.iter().copied().fold(EndedOps::default(), EndedOps::plus);
@@ -148,7 +148,7 @@ fn lanes(faults: &[FaultBar]) -> Vec<(&str, Vec<&FaultBar>)> {
     lanes
 }
 
-fn bars(label: &str, faults: &[&FaultBar], time: &Axis, top: f64) -> Markup {
+fn bars(label: &str, faults: &[&FaultBar], time: &Axis, top: f64) -> Html {
     let short = if label.chars().count() > NAME {
         format!("{}…", label.chars().take(NAME - 1).collect::<String>())
     } else {
@@ -178,7 +178,7 @@ fn a_second(count: u32, bins: Bins) -> f64 {
 }
 
 /// A table of all faults, with the number of operations acknowledged during each.
-pub(super) fn table(report: &Report<'_>) -> Markup {
+pub(super) fn table(report: &Report<'_>) -> Html {
     let mut ends: Vec<Micros> = report
         .evidence
         .ops
@@ -198,9 +198,9 @@ pub(super) fn table(report: &Report<'_>) -> Markup {
                 } }
                 tbody { @for fault in &report.faults { tr {
                     td { (fault.label) } td { (fault.nodes) }
-                    td class="n" { (PreEscaped(format!("{:.3}", seconds(fault.from)))) }
-                    td class="n" { (PreEscaped(format!("{:.3}", seconds(fault.until)))) }
-                    td class="n" { (PreEscaped(format!("{:.3}", seconds(fault.until.saturating_sub(fault.from))))) }
+                    td class="n" { (format!("{:.3}", seconds(fault.from))) }
+                    td class="n" { (format!("{:.3}", seconds(fault.until))) }
+                    td class="n" { (format!("{:.3}", seconds(fault.until.saturating_sub(fault.from)))) }
                     td class="n" { (until(fault.until).saturating_sub(until(fault.from))) }
                     td { @match &fault.proof { Some(proof) => (proof), None => strong { "no visible effect" } } }
                 } } }

@@ -11,7 +11,7 @@ use anyhow::Context;
 use brama_proto::v1;
 use brama_proto::v1::fleet_client::FleetClient;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use brama_proto::v1;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio_util::sync::CancellationToken;
 
 use crate::circuits::Circuits;

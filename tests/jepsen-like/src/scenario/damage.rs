@@ -75,7 +75,7 @@ pub(super) async fn run(Arguments { short, seed }: Arguments) -> Result<Findings
 
     let mut table = Table::new();
     table
-        .load_preset(ASCII_MARKDOWN)
+        .load_style(ASCII_MARKDOWN)
         .set_header(["stopped by", "file", "damage", "outcome"]);
     let stops = &["kill -9", "SIGTERM"][..if short { 1 } else { 2 }];
     let (mut cases, mut refused) = (0, 0);

@@ -40,7 +40,7 @@ pub(crate) use brama_harness::processes::Node;
 pub(crate) use brama_proto::v1;
 pub(crate) use clap::Args;
 pub(crate) use rand::rngs::StdRng;
-pub(crate) use rand::{Rng, SeedableRng};
+pub(crate) use rand::{RngExt, SeedableRng};
 pub(crate) use tokio::time::{Instant, sleep};
 
 pub(crate) use self::{

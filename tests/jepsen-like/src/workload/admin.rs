@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use brama_proto::v1::circuits_client::CircuitsClient;
 use brama_proto::{VOCABULARY, v1};
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use brama_proto::v1;
 use brama_proto::v1::control_client::ControlClient;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use super::{ATTEMPT, BETWEEN_ATTEMPTS, Client, ONCE, RETRY_TIMEOUT, Retried, failed};
@@ -190,7 +190,10 @@ impl Client {
         let number = self.rng.random_range(0..PROFILES.len());
         let profile = self.random_profile(number);
         // A retry cannot replace what somebody else has set since, if the request has the revision.
-        let if_revision = Some(self.profile_revisions[number]).filter(|_| self.rng.random_bool(0.5));
+        let if_revision = self
+            .rng
+            .random_bool(0.5)
+            .then_some(self.profile_revisions[number]);
         let actor = self.reason("put");
         let request = v1::PutProfileRequest {
             profile: Some(profile.wire(PROFILES[number])),

@@ -3,7 +3,7 @@
 use std::str::FromStr;
 
 use anyhow::bail;
-use rand::Rng;
+use rand::RngExt;
 
 /// A workload: the operations that a client chooses from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,7 +150,7 @@ impl Mix {
     }
 
     /// Chooses the next operation.
-    pub(super) fn choose(self, rng: &mut impl Rng) -> Kind {
+    pub(super) fn choose(self, rng: &mut impl RngExt) -> Kind {
         let weights = self.weights();
         let mut left = rng.random_range(0..weights.iter().map(|(_, weight)| weight).sum());
         for (kind, weight) in weights {

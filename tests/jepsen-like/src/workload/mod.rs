@@ -11,7 +11,7 @@ use std::time::Duration;
 use brama_proto::v1;
 use brama_proto::v1::circuits_client::CircuitsClient;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;

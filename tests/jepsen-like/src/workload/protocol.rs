@@ -6,7 +6,7 @@ use std::time::Duration;
 use brama_proto::v1;
 use brama_proto::v1::circuits_client::CircuitsClient;
 use brama_proto::v1::fleet_client::FleetClient;
-use rand::Rng;
+use rand::RngExt;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 use tonic_types::{ErrorDetails, StatusExt};
@@ -28,7 +28,7 @@ pub enum Protocol {
 
 impl Protocol {
     /// Adds what only the items of this protocol have.
-    pub(super) fn prepare(self, item: &mut Item, rng: &mut impl Rng) {
+    pub(super) fn prepare(self, item: &mut Item, rng: &mut impl RngExt) {
         item.details.by_sync = self == Self::Fleet;
         if item.details.by_sync && rng.random_bool(WITH_SAMPLES) {
             let successes = rng.random_range(0..=item.count('S'));

@@ -2,7 +2,7 @@
 
 use brama_proto::v1;
 use brama_proto::v1::consistency::Level as Wire;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{Client, ONCE};
 use crate::circuits::CircuitIndex;

@@ -6,7 +6,7 @@ use std::convert::identity;
 use std::time::Duration;
 
 use brama_proto::v1;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{
     ATTEMPT, BATCH_KEY, Client, ITEM_KEY, Mix, ONCE, RETRY_TIMEOUT, Retried, failed, is_quiet, session_id,
@@ -293,7 +293,7 @@ impl Client {
 }
 
 /// Random classes, figures for rates and times to wait, for an item with these outcomes.
-pub(crate) fn random_details(outcomes: &str, rng: &mut impl Rng) -> Details {
+pub(crate) fn random_details(outcomes: &str, rng: &mut impl RngExt) -> Details {
     let failures = outcomes.chars().filter(|outcome| *outcome == 'F').count() as u32;
     let mut classes = [0; CLASSES.len()];
     if failures > 0 && rng.random_bool(0.6) {

@@ -59,7 +59,8 @@ async fn misread(
         return Ok(None);
     };
     let status = connection.call(v1::ClusterStatusRequest {}).await?;
-    Ok(Some(given).filter(|_| !FeatureLevel::from_number(status.feature_level).merges_class_rules()))
+    let merges = FeatureLevel::from_number(status.feature_level).merges_class_rules();
+    Ok((!merges).then_some(given))
 }
 
 /// The node explains an invalid policy.

@@ -7,7 +7,7 @@ use brama_core::policy::{ClassRule, Expiry, ExpiryStrategy, Policy, Window};
 use brama_core::selector::Pattern;
 use brama_proto::v1;
 use rand::rngs::SmallRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 const CHARACTERS: &str =
     "ab. \"'\\#=,*[]{}%/\u{e9}\u{301}\u{200b}\u{a0}\u{feff}\u{fffd}\u{2028}\u{e0041}\u{1f692}";

@@ -1,7 +1,7 @@
 //! Chooses the calls that count for consecutive failures in a large fleet. See "Sampling" in
 //! docs/internals/mechanisms.md.
 
-use rand::Rng;
+use rand::RngExt;
 
 /// 2^32 divided by the golden ratio. Its multiples are spread evenly, like random numbers.
 const STEP: u32 = 0x9e37_79b9;
@@ -31,7 +31,7 @@ impl Sampler {
     }
 
     /// Whether a call is sampled, with the probability `factor` times the share.
-    pub(in crate::admission) fn samples(self, factor: f64, random: &mut impl Rng) -> bool {
+    pub(in crate::admission) fn samples(self, factor: f64, random: &mut impl RngExt) -> bool {
         f64::from(random.random::<u32>()) < f64::from(self.threshold) * factor
     }
 }

@@ -20,7 +20,7 @@ use std::task::Wake;
 
 use brama_core::controller::decision::ProbeOrder;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 use futures::FutureExt;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use brama_core::circuit::StateName;
 use brama_core::event::{Event, EventKind};

@@ -80,7 +80,8 @@ impl LogMetadata {
             purged: pair(self.purged),
             last: pair(self.last),
         };
-        let mut bytes = postcard::to_extend(&stored, vec![METADATA_VERSION]).map_err(|e| e.to_string())?;
+        let mut bytes = vec![METADATA_VERSION];
+        postcard::to_extend(&stored, &mut bytes).map_err(|e| e.to_string())?;
         let checksum = xxh3_64(&bytes);
         bytes.extend_from_slice(&checksum.to_le_bytes());
         Ok(bytes)

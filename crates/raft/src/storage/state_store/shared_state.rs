@@ -57,7 +57,7 @@ impl SharedState {
     pub(crate) fn wants_snapshot(&self) -> bool {
         let much = self.stats.snapshot_bytes.load(Relaxed).max(SNAPSHOT_LOG_BYTES);
         let is_much = |bytes: u64| (bytes >= much).then_some(0);
-        self.log_bytes.fetch_update(Relaxed, Relaxed, is_much).is_ok()
+        self.log_bytes.try_update(Relaxed, Relaxed, is_much).is_ok()
     }
 
     /// Changes after applied entries.

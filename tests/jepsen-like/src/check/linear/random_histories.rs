@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use brama_harness::size::size;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::draw::Drawing;
 use super::entry::{

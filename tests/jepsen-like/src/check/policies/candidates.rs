@@ -100,7 +100,7 @@ fn spare(requested: &[Configuration<'_>], possible: &[Vec<u64>], revisions: &[u6
 #[cfg(test)]
 mod tests {
     use rand::rngs::StdRng;
-    use rand::{Rng, SeedableRng};
+    use rand::{RngExt, SeedableRng};
 
     use super::*;
     use crate::check::samples::Sample;

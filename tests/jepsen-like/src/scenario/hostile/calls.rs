@@ -9,7 +9,7 @@ use brama_proto::internal::peer_client::PeerClient;
 use brama_proto::v1;
 use bytes::{Buf, BufMut};
 use prost::Message as _;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::metadata::MetadataMap;

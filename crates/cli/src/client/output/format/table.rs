@@ -16,7 +16,7 @@ pub(crate) fn pad(text: &str, width: usize) -> String {
 pub(crate) fn table<'a>(header: impl IntoIterator<Item = &'a str>) -> Table {
     let mut table = Table::new();
     table
-        .load_preset(NOTHING)
+        .load_style(NOTHING)
         .set_content_arrangement(ContentArrangement::Dynamic)
         .set_header(header.into_iter().collect::<Vec<_>>());
     table

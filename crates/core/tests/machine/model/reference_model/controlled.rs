@@ -164,7 +164,7 @@ impl ReferenceModel {
             | Action::EndThrottling
             | Action::Measure(_) => {}
             Action::Resume { client } => drop(fleet.stops.remove(&client)),
-            Action::OrderProbes(order) => fleet.order = Some(order).filter(|_| !is_closed),
+            Action::OrderProbes(order) => fleet.order = (!is_closed).then_some(order),
             _ if !is_closed => {}
             Action::Suspend {
                 client,

@@ -601,7 +601,7 @@ fn details_of(call: &Call, ignores_failures: bool, late: bool) -> Option<Box<Eve
         ..details.clone()
     });
     boxed(EventDetails {
-        summary: Some(call.summary).filter(|_| !is_told),
+        summary: (!is_told).then_some(call.summary),
         report: report
             .filter(|report| *report != ReportDetails::default())
             .map(Box::new),

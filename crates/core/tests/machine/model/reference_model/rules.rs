@@ -308,7 +308,7 @@ impl ReferenceModel {
             self.set_timer(at, &policy);
         }
 
-        let reporter = Some(call.reporter).filter(|_| policy.min_reporters > 1);
+        let reporter = (policy.min_reporters > 1).then_some(call.reporter);
         let (class, max) = match &failures_count {
             Failures::OfClass(class, max) => (Some(class), *max),
             _ => (None, policy.max_attempts),
@@ -561,7 +561,7 @@ impl ReferenceModel {
                 .is_some_and(|sample| sample.failures + sample.slow > 0);
         circuit.knows_clients = policy.min_reporters > 1 && (circuit.knows_clients || has_failures);
         let has_rates = policy.failure_rate_threshold > 0.0 || policy.slow_call_duration_ms > 0;
-        let client = Some(call.reporter).filter(|_| self.has_level_8 && circuit.knows_clients && has_rates);
+        let client = (self.has_level_8 && circuit.knows_clients && has_rates).then_some(call.reporter);
         if client.is_none() {
             circuit.items.iter_mut().for_each(|item| item.client = None);
         }
@@ -581,7 +581,7 @@ impl ReferenceModel {
             sample: call.sample.unwrap_or(sample),
             failures,
             slow,
-            reporter: Some(call.reporter).filter(|_| policy.min_reporters > 1),
+            reporter: (policy.min_reporters > 1).then_some(call.reporter),
             client,
             has_last_reason: call.reason.is_some() && failures + slow > 0,
         })
@@ -601,7 +601,7 @@ impl ReferenceModel {
         if retry_after(call, outcomes, policy).is_some() {
             let of_run = circuit.run(class).map(|failure| failure.reporter);
             let counted = policy.min_reporters > 1;
-            let reporters = distinct(of_run.chain([Some(call.reporter).filter(|_| counted)]));
+            let reporters = distinct(of_run.chain([counted.then_some(call.reporter)]));
             let rule = DecidingRule {
                 kind: RuleKind::RetryAfter,
                 class: None,
