@@ -14,7 +14,6 @@ is_installed() {
     postgresql) compgen -G '/usr/lib/postgresql/*/bin/initdb' ;;
     python3-venv) python3 -c 'import venv, ensurepip' ;;
     tinyproxy-bin) command -v tinyproxy ;;
-    uwsgi-plugin-python3) command -v uwsgi_python3 ;;
     *) command -v "$1" ;;
   esac > /dev/null 2>&1
 }

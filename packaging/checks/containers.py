@@ -106,7 +106,7 @@ class Image:
     env: dict[str, str] = field(default_factory=lambda: {"PATH": "/usr/bin"})
 
     @staticmethod
-    def of_binary(binary: Path) -> "Image":
+    def of_binary(binary: Path) -> Image:
         """An image with only this binary, and with its libraries unless it is static."""
         root = WORK / "image"
         libraries = re.findall(r"(/\S+) \(0x", attempt("ldd", binary).stdout)

@@ -8,15 +8,12 @@ import textwrap
 import time
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
-from typing import TypeVar
 
 PROJECT = Path(__file__).resolve().parents[2]
 # A temporary folder, which `run` removes.
 WORK = Path(os.environ["TMPDIR"])
 # In seconds. Generous, because only a failing check waits that long.
 DEADLINE = 180
-
-T = TypeVar("T")
 
 
 class CheckError(Exception):
@@ -53,7 +50,7 @@ def start(name: str, *command: str | Path, env: Mapping[str, str] | None = None)
         return subprocess.Popen(command, env=env, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
 
-def wait_for(what: str, condition: Callable[[], T | None]) -> T:
+def wait_for[T](what: str, condition: Callable[[], T | None]) -> T:
     """Returns the first true value of `condition`."""
     end = time.monotonic() + DEADLINE
     while not (value := condition()):

@@ -44,7 +44,7 @@ class Chapter:
     title: str
     # The path below the site's sources. Without one, the chapter only groups its children.
     page: str = ""
-    children: list["Chapter"] = field(default_factory=list)
+    children: list[Chapter] = field(default_factory=list)
 
     def lines(self, depth: int = 0) -> Iterator[str]:
         """Its lines in SUMMARY.md."""

@@ -46,7 +46,7 @@ def rejected(guarded: Call) -> Call:
     def run() -> None:
         try:  # noqa: SIM105 - `suppress` would cost a tenth of the call.
             guarded()
-        except (brama.Rejected, pybreaker.CircuitBreakerError):
+        except brama.Rejected, pybreaker.CircuitBreakerError:
             pass
 
     return run

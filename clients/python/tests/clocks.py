@@ -4,11 +4,9 @@ import asyncio
 import selectors
 from collections.abc import Awaitable
 from contextlib import closing
-from typing import Any, TypeVar
+from typing import Any
 
 from brama import Circuit
-
-T = TypeVar("T")
 
 
 class Clock:
@@ -21,7 +19,7 @@ class Clock:
     def advance(self, seconds: float) -> None:
         self.now += seconds
 
-    def run(self, main: Awaitable[T]) -> T:
+    def run[T](self, main: Awaitable[T]) -> T:
         """Is like `asyncio.run`, but the time jumps to the next timer whenever all tasks wait."""
         with closing(_Loop(self)) as loop:
             try:

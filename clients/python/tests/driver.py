@@ -81,7 +81,7 @@ class Driver:
 
     def features(self) -> Json:
         features = ["http", "standalone", "never_fails", "ages_outcomes", "fork", "causes", "inside"]
-        return {"features": features + ["fan_out"] * (sys.version_info >= (3, 11))}
+        return {"features": [*features, "fan_out"]}
 
     def create(self, **settings: Any) -> None:
         os.environ.setdefault("BRAMA_REASONS", "text")  # The scenarios look for the text of `error`.
@@ -137,11 +137,10 @@ class Driver:
             counts["succeeded"] += 1
 
         async def request() -> None:
-            if sys.version_info >= (3, 11):
-                with suppress(ExceptionGroup):  # noqa: F821
-                    async with asyncio.TaskGroup() as group:
-                        for _ in range(count):
-                            group.create_task(call())
+            with suppress(ExceptionGroup):
+                async with asyncio.TaskGroup() as group:
+                    for _ in range(count):
+                        group.create_task(call())
 
         asyncio.run(request())
         return counts

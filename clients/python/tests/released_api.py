@@ -81,6 +81,12 @@ def alternatives(annotation: Annotation, owner: griffe.Object) -> set[str]:
     if isinstance(annotation, griffe.ExprSubscript) and str(annotation.left) == "Literal":
         values = annotation.slice
         return set(map(str, values.elements if isinstance(values, griffe.ExprTuple) else [values]))
+    # A type variable counts as its bound, in both of its syntaxes.
+    if isinstance(annotation, griffe.ExprCall) and str(annotation.function) == "TypeVar":
+        keywords = (each for each in annotation.arguments if isinstance(each, griffe.ExprKeyword))
+        return alternatives(next((each.value for each in keywords if each.name == "bound"), None), owner)
+    if isinstance(annotation, griffe.ExprName) and annotation.name in owner.type_parameters:
+        return alternatives(owner.type_parameters[annotation.name].bound, owner)
     if isinstance(annotation, griffe.ExprName) and annotation.canonical_path.startswith("brama."):
         named = owner.modules_collection[annotation.canonical_path]
         if named.is_attribute:

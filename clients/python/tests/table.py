@@ -25,7 +25,7 @@ def outcome_of(call: Call) -> str:
         call()
     except ConnectionError:
         return "failure"
-    except (brama.Rejected, pybreaker.CircuitBreakerError):
+    except brama.Rejected, pybreaker.CircuitBreakerError:
         return "rejection"
     return "success"
 

@@ -1,7 +1,6 @@
 """The facts and reasons of the errors of databases. tests/integrations/sdks has real servers."""
 
 import sqlite3
-import sys
 from contextlib import closing
 
 import asyncpg
@@ -99,7 +98,7 @@ def test_the_types_begin_with_the_innermost_error() -> None:
         "sqlite3.Error",
         "test_facts.ApiError",
     )
-    assert entry.get("number") == (2067 if sys.version_info >= (3, 11) else None)
+    assert entry.get("number") == 2067
 
 
 @pytest.mark.parametrize(("concerns", "numbers"), [([], [11000]), ([{"code": 64}], [11000, 64])])

@@ -2,7 +2,6 @@
 
 import asyncio
 import sqlite3
-import sys
 import urllib.error
 import urllib.request
 from collections.abc import Callable
@@ -124,13 +123,11 @@ def test_facts_are_found_by_shape(error: Exception, facts: str) -> None:
     assert facts_after(lambda: throw(error)) == facts
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="needs ExceptionGroup")
 def test_a_group_has_the_facts_of_all_its_failures() -> None:
-    if sys.version_info >= (3, 11):
-        group = ExceptionGroup("", [declined(), HTTPException(404)])  # noqa: F821
-        assert facts_after(lambda: throw(group)) == f"{DECLINED} | 404 HTTPException"
-        assert facts_after(lambda: throw(group), classify=lambda _: "own") == ""
-        assert facts_after(lambda: throw(caused(ApiError(), group))) == f"{DECLINED} | 404 HTTPException"
+    group = ExceptionGroup("", [declined(), HTTPException(404)])
+    assert facts_after(lambda: throw(group)) == f"{DECLINED} | 404 HTTPException"
+    assert facts_after(lambda: throw(group), classify=lambda _: "own") == ""
+    assert facts_after(lambda: throw(caused(ApiError(), group))) == f"{DECLINED} | 404 HTTPException"
 
 
 def test_the_errors_of_http_libraries_have_facts(
@@ -144,7 +141,7 @@ def test_the_errors_of_http_libraries_have_facts(
         try:
             urllib.request.urlopen(f"{url}/429")
         except urllib.error.HTTPError as error:
-            owner.callback(error.close)  # From Python 3.14, an error that is still open warns.
+            owner.callback(error.close)  # An error that is still open warns.
             raise
 
     assert facts_after(requests.get(f"{url}/429").raise_for_status) == "429 HTTPError 300000"

@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import sys
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
@@ -60,10 +59,9 @@ def test_a_wrapped_rejection_is_ignored(brama_client: Client) -> None:
     wrapper.__cause__ = Rejected("other")
     fail(circuit, wrapper)
     assert totals(circuit) == (0, 0, 1, 0)
-    if sys.version_info >= (3, 11):
-        fail(circuit, ExceptionGroup("", [Rejected("other"), ExceptionGroup("", [wrapper])]))  # noqa: F821
-        fail(circuit, ExceptionGroup("", [Rejected("other"), OSError()]))  # noqa: F821
-        assert totals(circuit) == (0, 1, 2, 0)
+    fail(circuit, ExceptionGroup("", [Rejected("other"), ExceptionGroup("", [wrapper])]))
+    fail(circuit, ExceptionGroup("", [Rejected("other"), OSError()]))
+    assert totals(circuit) == (0, 1, 2, 0)
 
 
 def test_the_codes_of_grpc_are_classes(brama_client: Client) -> None:

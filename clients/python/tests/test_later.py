@@ -131,7 +131,7 @@ def test_only_errors_of_a_dependency_count_in_a_block(brama_client: Client, url:
 def test_what_the_reader_throws_into_a_generator_is_ignored(brama_client: Client) -> None:
     circuit = brama_client.circuit("pay")
 
-    def echo() -> Generator[int, int, None]:
+    def echo() -> Generator[int, int]:
         yield (yield 1)
 
     async def echo_async() -> AsyncGenerator[int, int]:

@@ -1,7 +1,6 @@
 """A half-open circuit recovers with long, parallel and nested calls."""
 
 import asyncio
-import sys
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -63,10 +62,9 @@ def test_parallel_calls_get_all_permits(client: Client) -> None:
 
 def in_task_group(call: Callable[[], Any]) -> None:
     async def main() -> None:
-        if sys.version_info >= (3, 11):
-            async with asyncio.TaskGroup() as group:
-                for _ in range(3):
-                    group.create_task(call())
+        async with asyncio.TaskGroup() as group:
+            for _ in range(3):
+                group.create_task(call())
 
     asyncio.run(main())
 
@@ -80,7 +78,6 @@ def in_nursery(call: Callable[[], Any]) -> None:
     trio.run(main)
 
 
-@pytest.mark.skipif(sys.version_info < (3, 11), reason="needs TaskGroup")
 # A task that is cancelled before its start does not reach the coroutine behind a `def`.
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 @pytest.mark.parametrize("way", ["async def", "def", "trio"])
@@ -110,7 +107,7 @@ def test_siblings_wait_after_one_has_cancelled_a_probe(circuit: Circuit, way: st
 
 
 def test_only_siblings_wait_and_never_on_the_thread_of_a_loop(circuit: Circuit) -> None:
-    async def begin_probe() -> "asyncio.Task[None]":
+    async def begin_probe() -> asyncio.Task[None]:
         began = asyncio.Event()
 
         async def hang() -> None:

@@ -1,6 +1,5 @@
 """Forks, exits, and the servers and job runners that make them."""
 
-import shutil
 import socket
 import subprocess
 from contextlib import ExitStack
@@ -85,7 +84,6 @@ def application(_environ, start):
 """
 
 
-@pytest.mark.skipif(not shutil.which("uwsgi_python3"), reason="needs Debian's uwsgi-plugin-python3")
 @pytest.mark.parametrize("options", [["--enable-threads"], []], ids=["threads", "no threads"])
 def test_uwsgi_forks_a_master_without_threads(
     client: Client, owner: ExitStack, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, options: list[str]
@@ -94,7 +92,7 @@ def test_uwsgi_forks_a_master_without_threads(
     monkeypatch.setenv("CIRCUIT", circuit.name)
     (tmp_path / "app.py").write_text(APPLICATION)
     listener = owner.enter_context(socket.create_server(("127.0.0.1", 0)))
-    command = ["uwsgi_python3", "--master", "--processes=2", "--die-on-term", "--disable-logging", *options]
+    command = ["pyuwsgi", "--master", "--processes=2", "--die-on-term", "--disable-logging", *options]
     command += [f"--http-socket=fd://{listener.fileno()}", f"--wsgi-file={tmp_path}/app.py"]
     command += [f"--pythonpath={Path(brama.__file__).parents[1]}"]
     server = subprocess.Popen(command, stdin=subprocess.DEVNULL, pass_fds=[listener.fileno()])

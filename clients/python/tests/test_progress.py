@@ -1,7 +1,6 @@
 """A cancelled block is a timeout only if it has made no progress. Time is virtual here."""
 
 import asyncio
-import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import nullcontext, suppress
 from typing import Any
@@ -63,11 +62,8 @@ async def in_wait(work: Work) -> None:
 
 
 async def in_task_group(work: Work) -> None:
-    if sys.version_info < (3, 11):
-        pytest.skip("needs TaskGroup")
-    else:
-        async with asyncio.TaskGroup() as group:
-            group.create_task(in_generator(work))
+    async with asyncio.TaskGroup() as group:
+        group.create_task(in_generator(work))
 
 
 async def in_anyio_group(work: Work) -> None:

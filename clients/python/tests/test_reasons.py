@@ -4,7 +4,6 @@ import asyncio
 import json
 import socket
 import ssl
-import sys
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
@@ -69,13 +68,10 @@ def wrap(port: int) -> None:
 
 
 def gather(port: int) -> None:
-    if sys.version_info < (3, 11):
-        pytest.skip("needs ExceptionGroup")
-    else:
-        try:
-            post(port)
-        except OSError as error:
-            raise ExceptionGroup(MARKER, [error, KeyError(MARKER)]) from None  # noqa: F821
+    try:
+        post(port)
+    except OSError as error:
+        raise ExceptionGroup(MARKER, [error, KeyError(MARKER)]) from None
 
 
 async def get_with_aiohttp(port: int) -> None:

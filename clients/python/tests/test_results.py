@@ -102,7 +102,7 @@ def test_a_call_that_waits_gets_its_own_result(client: Client) -> None:
 def test_a_started_generator_is_returned(brama_client: Client) -> None:
     circuit = brama_client.circuit("pay")
 
-    def sink() -> Generator[None, int, None]:
+    def sink() -> Generator[None, int]:
         while circuit:
             yield
 
@@ -140,7 +140,7 @@ def test_the_last_result_does_not_change_a_fallback(brama_client: Client, result
 
 def test_only_a_result_that_no_caller_sees_is_followed(brama_client: Client) -> None:
     class Query:
-        def __await__(self) -> Generator[None, None, None]:
+        def __await__(self) -> Generator[None]:
             yield from ()
             raise KeyError
 

@@ -1,7 +1,6 @@
 """The probe of a task group can finish, and few calls pass for its sake."""
 
 import asyncio
-import sys
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
@@ -13,7 +12,6 @@ from brama import Circuit, Client, Policy, Rejected
 from conformance.expect import until
 from support import half_open
 
-pytestmark = pytest.mark.skipif(sys.version_info < (3, 11), reason="needs TaskGroup")
 TIMEOUT = 1
 
 
@@ -29,10 +27,9 @@ def fan_out(
         done.append(1)
 
     async def request() -> None:
-        if sys.version_info >= (3, 11):
-            async with asyncio.TaskGroup() as group:
-                for _ in range(count):
-                    group.create_task(call())
+        async with asyncio.TaskGroup() as group:
+            for _ in range(count):
+                group.create_task(call())
 
     with suppress(Exception):
         run(request())

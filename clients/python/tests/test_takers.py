@@ -13,7 +13,7 @@ from support import run, totals
 
 
 class FailingQuery:
-    def __await__(self) -> Generator[Any, None, None]:
+    def __await__(self) -> Generator[Any]:
         yield
         raise ConnectionError
 

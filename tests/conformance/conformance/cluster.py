@@ -52,7 +52,7 @@ def initialize(owner: ExitStack, program: str, folder: Path, nodes: int) -> list
 
 def serve(
     owner: ExitStack, program: str, config: Path, flags: Sequence[str], log: IO[str] | None = None
-) -> "subprocess.Popen[bytes]":
+) -> subprocess.Popen[bytes]:
     """Starts a node, which ends with `owner`."""
     command = [program, "serve", "--config", str(config), *flags]
     node = owner.enter_context(subprocess.Popen(command, env=clean_environment(), stdout=log, stderr=log))

@@ -29,7 +29,7 @@ PROCESSES = 3
 Finding = tuple[bool, str]
 
 
-def _result(process: "Popen[str]", request: object) -> Any:
+def _result(process: Popen[str], request: object) -> Any:
     output, log = process.communicate(json.dumps(request), timeout=600)
     assert process.returncode == 0, log
     return json.loads(output)
@@ -44,7 +44,7 @@ class Stage:
         self._port, self._unused_port = reserve(owner), reserve(owner)
         Thread(target=asyncio.run, args=[dependency.serve(self._port)], daemon=True).start()
 
-    def _start(self, program: Sequence[str], **variables: str) -> "Popen[str]":
+    def _start(self, program: Sequence[str], **variables: str) -> Popen[str]:
         environment = clean_environment() | self._cluster.environment | {"BRAMA_SERVICE": "shop"} | variables
         process = Popen(program, env=environment, stdin=PIPE, stdout=PIPE, stderr=PIPE, text=True)
         self._owner.callback(process.kill)
@@ -54,7 +54,7 @@ class Stage:
         return _result(self._start(program, **variables), job)
 
     def _run_together(self, jobs: list[Json]) -> list[Json]:
-        def prepare(job: Json) -> "Popen[str]":
+        def prepare(job: Json) -> Popen[str]:
             process = self._start(CANCELLING)
             assert process.stdin
             assert process.stdout

@@ -34,7 +34,7 @@ class Shape(NamedTuple):
     timeout: float
 
     @classmethod
-    def generate(cls, random: Random, timeout: float) -> "Shape":
+    def generate(cls, random: Random, timeout: float) -> Shape:
         return cls(random.choice((1, 2, 4)), random.uniform(2, 7), random.uniform(0.2, 0.7), timeout)
 
 

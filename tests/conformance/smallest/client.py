@@ -125,7 +125,7 @@ class Client:
             response = connection.getresponse()
             text, status = response.read().decode(), response.status
             answer = json.loads(text) if text.startswith("{") else {}
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             pass
         finally:
             connection.close()

@@ -32,7 +32,7 @@ class Checkout:
         assert process.returncode == code, output
         return output
 
-    def start(self, command: str) -> "subprocess.Popen[str]":
+    def start(self, command: str) -> subprocess.Popen[str]:
         return subprocess.Popen(
             ["bash", "-c", command],
             cwd=self.folder,

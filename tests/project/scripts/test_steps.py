@@ -182,12 +182,12 @@ def test_the_readme_command_the_audit_and_new_seeds_are_never_reused(tmp_path: P
 
 @pytest.mark.parametrize(
     ("version", "cargo", "code"),
-    [(95, "true", 0), (95, "echo warning: x", 1), (100, "echo warning: x", 0), (100, "false", 1)],
+    [(100, "true", 0), (100, "echo warning: x", 1), (101, "echo warning: x", 0), (101, "false", 1)],
 )
 def test_only_warnings_of_a_newer_clippy_pass(
     checkout: Checkout, version: int, cargo: str, code: int
 ) -> None:
-    checkout.write("Cargo.toml", 'rust-version = "1.95"\n')
+    checkout.write("Cargo.toml", 'rust-version = "1.100"\n')
     checkout.install("clippy-driver", f"echo 'clippy 0.1.{version} (59807616e 2026-04-14)'")
     checkout.install("cargo", cargo)
     checkout.run("scripts/lint --clippy", code)

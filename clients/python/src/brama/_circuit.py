@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
 from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR, iscoroutinefunction
 from math import inf
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import Any, cast
 
 from ._admission.decide import awaits_view
 from ._admission.gate import Gate, Lease
@@ -22,10 +22,6 @@ from ._outcome.verdict import describe
 from ._policy import Policy, to_json
 from ._rules import Matcher, Rules
 from ._session.runtime import Runtime
-
-P = ParamSpec("P")
-T = TypeVar("T")
-Function = TypeVar("Function", bound=Callable[..., Any])
 
 
 @dataclass(frozen=True)
@@ -96,14 +92,16 @@ class Circuit:
     def __deepcopy__(self, _memo: object) -> Circuit:
         return self  # A circuit stands for a state that the whole fleet shares.
 
-    def __call__(self, function: Function) -> Function:
+    def __call__[Function: Callable[..., Any]](self, function: Function) -> Function:
         return cast(Function, decorate(self, function, None))
 
-    def with_fallback(self, fallback: Callable[..., object]) -> Callable[[Function], Function]:
+    def with_fallback[Function: Callable[..., Any]](
+        self, fallback: Callable[..., object]
+    ) -> Callable[[Function], Function]:
         """A decorator. A rejected call returns `fallback(rejected, *args, **kwargs)`."""
         return lambda function: decorate(self, function, fallback)
 
-    def call(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
+    def call[**P, T](self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Guards one call."""
         attempt = self._begin()
         if not attempt.admit_at_once():
@@ -113,7 +111,7 @@ class Circuit:
         result: T = run(attempt, function, args, kwargs)
         return result
 
-    async def call_async(
+    async def call_async[**P, T](
         self, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
     ) -> T:
         """Guards one call. It never blocks the event loop."""

@@ -1,7 +1,5 @@
 """The exceptions of the package."""
 
-from typing import TypeVar
-
 _NOT_APPLIED = {"NOT_CONNECTED", "NO_LEADER", "NO_ROOM", "OVERLOADED", "STOPPING", "TOO_MANY_SESSIONS"}
 # The log explains these causes, too.
 _STATES = {
@@ -65,10 +63,7 @@ def explain(rejected: Rejected) -> tuple[str, str]:
     return cause, rejected._shedding or _EXPLANATIONS.get(cause) or _STATES.get(cause, cause)
 
 
-_R = TypeVar("_R", bound=Rejected)
-
-
-def convert_rejection(rejected: Rejected, kind: type[_R]) -> _R:
+def convert_rejection[R: Rejected](rejected: Rejected, kind: type[R]) -> R:
     """Converts a rejection to the exception type of an adapter."""
     converted = kind(*rejected.args)
     converted._cause, converted._shedding = rejected._cause, rejected._shedding

@@ -27,7 +27,7 @@ class Endpoint(NamedTuple):
     tls: bool
 
     @classmethod
-    def parse(cls, text: str, has_ca: bool) -> "Endpoint":
+    def parse(cls, text: str, has_ca: bool) -> Endpoint:
         problem = ConfigError(f"the endpoint {text!r} must be host:port or https://host:port")
         try:
             url = urlsplit(text if "://" in text else f"//{text}")

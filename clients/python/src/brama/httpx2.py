@@ -1,7 +1,6 @@
 """Guards the requests of an `httpx2.Client` or `httpx2.AsyncClient`."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 import httpx2
 
@@ -11,7 +10,6 @@ from ._httpx import Guard, wrap_transports
 from ._outcome.failure import is_failure_status
 
 Circuits = Circuit | Callable[[httpx2.Request], Circuit]
-_Client = TypeVar("_Client", bound=httpx2.Client | httpx2.AsyncClient)
 
 
 class RequestRejected(Rejected, httpx2.TransportError):
@@ -20,9 +18,9 @@ class RequestRejected(Rejected, httpx2.TransportError):
     _request = None
 
 
-def guard(
-    client: _Client, circuit: Circuits, *, is_failure: Callable[[int], bool] = is_failure_status
-) -> _Client:
+def guard[HttpClient: httpx2.Client | httpx2.AsyncClient](
+    client: HttpClient, circuit: Circuits, *, is_failure: Callable[[int], bool] = is_failure_status
+) -> HttpClient:
     """Puts a `Transport` around all transports of `client`, also of its proxies, and returns it."""
     kind = AsyncTransport if isinstance(client, httpx2.AsyncClient) else Transport
     wrap_transports(client, lambda transport: kind(circuit, transport, is_failure=is_failure))

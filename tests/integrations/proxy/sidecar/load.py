@@ -26,7 +26,7 @@ class Load:
         wanted = self.calls + calls
         until(lambda: self.calls >= wanted or any(caller.done() for caller in self._callers))
 
-    def __enter__(self) -> "Load":
+    def __enter__(self) -> Load:
         return self
 
     def __exit__(self, *_: object) -> None:

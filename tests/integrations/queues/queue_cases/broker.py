@@ -47,7 +47,7 @@ class Broker(Protocol):
 
 def start(
     owner: ExitStack, command: Sequence[str], log: Path, environment: Mapping[str, str]
-) -> "subprocess.Popen[bytes]":
+) -> subprocess.Popen[bytes]:
     """The process ends with `owner`.
 
     It gets no session of its own. Linux can share the processors among sessions, and dozens of

@@ -33,7 +33,7 @@ class Fleet:
         self._log = cluster.folder / f"{self.name}.log"
         self._began, self._handed_over = time.monotonic(), 0
 
-    def twin(self, name: str) -> "Fleet":
+    def twin(self, name: str) -> Fleet:
         return Fleet(self._owner, self._cluster, self.broker, name)
 
     def start(self, policy: Json, options: Options) -> Dependency:

@@ -25,7 +25,7 @@ class Node:
     port: int
     config: Path
     data: Path
-    process: "subprocess.Popen[bytes] | None" = None
+    process: subprocess.Popen[bytes] | None = None
 
 
 class Site:
@@ -109,14 +109,14 @@ class Site:
         except OSError:
             return False
 
-    def attempt(self, *words: object, on: Node | None = None) -> "subprocess.CompletedProcess[str]":
+    def attempt(self, *words: object, on: Node | None = None) -> subprocess.CompletedProcess[str]:
         """Runs a command with the endpoints of all nodes, or with that of `on`."""
         command, environment = [self.program, *map(str, words)], self._environment([on] if on else self.nodes)
         return subprocess.run(
             command, env=environment, cwd=self.folder, capture_output=True, text=True, timeout=PATIENCE
         )
 
-    def follow(self, output: Path, *words: str) -> "subprocess.Popen[bytes]":
+    def follow(self, output: Path, *words: str) -> subprocess.Popen[bytes]:
         """Starts a command that writes to `output` until the site ends."""
         with output.open("w") as file:
             process = subprocess.Popen([self.program, *words], env=self._environment(self.nodes), stdout=file)

@@ -66,7 +66,7 @@ class Program:
                     self._answers.pop(event["id"]).set_result(event)
                 elif listener := self.listeners.get(event.get("call") or event["circuit"]):
                     listener(event)
-            except (ValueError, KeyError, TypeError):
+            except ValueError, KeyError, TypeError:
                 error = f"the program prints {line!r}"
                 break
         self._ended.set_result({"error": error})

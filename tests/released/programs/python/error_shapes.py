@@ -47,7 +47,7 @@ class ServiceError(Exception):
 
 
 class Group(Exception):
-    """Like `ExceptionGroup`, which Python 3.10 lacks."""
+    """Has the members of an `ExceptionGroup`, but is none."""
 
     def __init__(self, *members: Exception) -> None:
         super().__init__("several errors")

@@ -31,7 +31,7 @@ class WorkError(ConnectionError):
 
 
 def _getter(name: str, value: object = None) -> property:
-    def get(error: "GetterError") -> object:
+    def get(error: GetterError) -> object:
         _effect(error.call, name)
         return value
 

@@ -167,7 +167,7 @@ def on_end(call: str, work: Work, group: list[asyncio.Task[object]], task: async
     elif error := task.exception():
         names = (name for kind, name in ERRORS.items() if isinstance(error, kind))
         got = "error" if error is work.raised else next(names, f"other:{type(error).__name__}")
-        while group:  # `TaskGroup` does the same, but Python 3.10 lacks it.
+        while group:  # As a `TaskGroup` does.
             group.pop().cancel()
     else:
         got = result if type(result := task.result()) is str else f"other:{type(result).__name__}"

@@ -56,7 +56,7 @@ class FactList:
         if count and failure.facts not in _SILENT:
             self._add(failure.error_class, failure.facts, count, failure.duration)
 
-    def extend(self, other: "FactList") -> None:
+    def extend(self, other: FactList) -> None:
         """Adds the entries of another list, as far as they fit."""
         for entry in other._entries.values():
             self._add(*entry)

@@ -79,7 +79,7 @@ class Tally:
             for run in islice(_RUN.finditer(calls), _MAX_RUNS + 1):
                 self._extend_order(calls[run.start()], run.end() - run.start())
 
-    def add_totals(self, other: "Tally") -> None:
+    def add_totals(self, other: Tally) -> None:
         """Adds the counts and the classes of other calls, but not their order."""
         for kind in KINDS:
             self.add(kind, other.counts[kind])
@@ -96,7 +96,7 @@ class Tally:
         elif len(self.order) <= _MAX_RUNS:
             self.order.append(4 * count + code)
 
-    def to_json(self, sample: "Tally | None", with_order: bool) -> Json:
+    def to_json(self, sample: Tally | None, with_order: bool) -> Json:
         """Returns the fields of an item. `sample` has the calls for the field of that name."""
         summary = Counter({kind: min(count, _MAX_COUNT) for kind, count in self.counts.items() if count})
         fields: Json = {"summary": summary, "classes": self.classes}
@@ -150,7 +150,7 @@ class Item:
             if status in known or len(known) < _MAX_STATUSES:
                 known[status] = min(known.get(status, 0) + count, _MAX_COUNT)
 
-    def to_json(self, report: Reporting, period: "Item | None") -> Json:
+    def to_json(self, report: Reporting, period: Item | None) -> Json:
         """`report` says which fields the cluster wants. `period` has the calls for `sample`."""
         item = self.summary.to_json(period.summary if period else None, report.order)
         if self.has_slow or (period and period.has_slow):

@@ -84,7 +84,7 @@ class Running:
     # Whether a probe was cancelled, and whether the rejection of an inner call has failed it.
     cancelled = rejected_inside = False
     # Set for a probe, and for a call that a half-open circuit has rejected.
-    probes: "Probes | None" = None
+    probes: Probes | None = None
     rejected_at = -inf
     has_fallback = False
     # Such a call is near its caller's deadline, so its cancellation blames no sibling.
@@ -94,7 +94,7 @@ class Running:
     # Where the call takes its slot, or `SHARED_SLOT` for an inner call.
     cohort: Cohort | None = None
     # The outer call whose slot this call shares.
-    slot_owner: "Running | None" = None
+    slot_owner: Running | None = None
     # The failures of the inner calls that share this call's slot.
     failures_inside = 0
     # When the call has last delivered a head, a chunk or an item, and its longest time without one.

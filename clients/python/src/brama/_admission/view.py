@@ -98,7 +98,7 @@ class View:
         self.class_limits = {name: int(rule.get("hold_after", 0)) or inf for name, rule in classes}
         self.offline = OfflineRules(view.get("offline", {}))
 
-    def with_mode_of(self, other: "View") -> "View":
+    def with_mode_of(self, other: View) -> View:
         """A copy without a ramp or a shedding that obeys the mode of `other`, or lifts its own."""
         view, source = copy(self), other if other.mode_until else View({"admit": "all"}, 0)
         view.admit, view.state, view.reason = source.admit, source.state, source.reason

@@ -37,7 +37,7 @@ _UNLIMITED = nullcontext()
 # These exceptions interrupt a block, but no time limit raises them in a task.
 _EXITS = (GeneratorExit, KeyboardInterrupt, SystemExit)
 # The calls inside which the current code runs, if they share a permit or a slot.
-outer_calls: ContextVar[tuple["Attempt", ...]] = ContextVar("brama_outer_calls", default=())
+outer_calls: ContextVar[tuple[Attempt, ...]] = ContextVar("brama_outer_calls", default=())
 
 
 def view_seconds(shared: Shared) -> float:
@@ -72,7 +72,7 @@ def waiting(gate: Gate, wakeup: Wakeup | AsyncWakeup) -> Iterator[None]:
             gate.waiters.discard(wakeup.wake)
 
 
-def outer_calls_without(left: "Attempt") -> tuple["Attempt", ...]:
+def outer_calls_without(left: Attempt) -> tuple[Attempt, ...]:
     return tuple(call for call in outer_calls.get() if call is not left)
 
 
@@ -143,13 +143,13 @@ class Attempt(Running):
             self.ticket is state.ticket or state.is_current(self.ticket)
         )
 
-    def take_over(self, circuit: object, runtime: Runtime, rules: Rules, cohort: Cohort | None) -> "Attempt":
+    def take_over(self, circuit: object, runtime: Runtime, rules: Rules, cohort: Cohort | None) -> Attempt:
         """Completes the bare object that a decorator's fast path makes for a slot or a timer."""
         Attempt.__init__(self, circuit, runtime, self.gate, rules)
         self.cohort, self.owns_slot = cohort, cohort is not None
         return self
 
-    def resume(self, ticket: Ticket, began: float, success_mark: int) -> "Attempt":
+    def resume(self, ticket: Ticket, began: float, success_mark: int) -> Attempt:
         """Takes over a call that the fast path of a decorator has admitted."""
         self.ticket, self.began, self.success_mark = ticket, began, success_mark
         return self

@@ -5,11 +5,11 @@ from collections.abc import Iterator
 from itertools import accumulate, pairwise
 from types import CodeType
 
-_JUMPS = frozenset({*dis.hasjrel, *dis.hasjabs})
-UNCONDITIONAL_JUMPS = ("JUMP_ABSOLUTE", "JUMP_BACKWARD", "JUMP_BACKWARD_NO_INTERRUPT", "JUMP_FORWARD")
+_JUMPS = frozenset(dis.hasjump)
+UNCONDITIONAL_JUMPS = ("JUMP_BACKWARD", "JUMP_BACKWARD_NO_INTERRUPT", "JUMP_FORWARD")
 # The jump of each of these leaves its loop.
 _LOOPS = ("FOR_ITER", "SEND")
-_EXITS = ("RAISE_VARARGS", "RERAISE", "RETURN_CONST", "RETURN_VALUE")
+_EXITS = ("RAISE_VARARGS", "RERAISE", "RETURN_VALUE")
 # Instructions, each with the height of the stack after it. Only differences of heights matter.
 Path = list[tuple[dis.Instruction, int]]
 

@@ -263,7 +263,7 @@ def _declares_awaitable(function: Function) -> bool:
     if inspect.iscoroutinefunction(inspect.unwrap(function)):
         return True
     method: Any = function
-    with suppress(Exception):  # An attribute can be missing. In Python 3.14, annotations run here.
+    with suppress(Exception):  # An attribute can be missing, and annotations run here.
         is_client = hasattr(type(method.__self__), "__aenter__")
         return is_client and bool(_AWAITABLE_TYPE.search(str(method.__annotations__["return"])))
     return False

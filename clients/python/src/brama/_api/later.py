@@ -3,7 +3,6 @@
 A result gets a stand-in only if nothing else shows the end of its work.
 """
 
-import dis
 import inspect
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator
@@ -65,12 +64,7 @@ def follow(attempt: Attempt, result: Any, is_block: bool = False, awaited: bool 
 
 
 def _has_started(generator: Any) -> bool:
-    if sys.version_info >= (3, 12):
-        return inspect.getasyncgenstate(generator) != inspect.AGEN_CREATED
-    frame = generator.ag_frame
-    return not frame or (
-        frame.f_lasti >= 0 and dis.opname[frame.f_code.co_code[frame.f_lasti]] != "RETURN_GENERATOR"
-    )
+    return inspect.getasyncgenstate(generator) != inspect.AGEN_CREATED
 
 
 def _follow_rpc(attempt: Attempt, call: Any) -> Any:
@@ -106,7 +100,7 @@ def _end_with_rpc(attempt: Attempt, call: Any) -> None:
             attempt.abandon()
         else:  # The reader of a stream has had all that it wants.
             attempt.succeed()
-    except (StopIteration, ReferenceError):
+    except StopIteration, ReferenceError:
         attempt.succeed()
     except Exception as error:
         attempt.raised(error)
@@ -297,7 +291,7 @@ class Followed(_Awaitable):
             attempt.end(outcome, failure)
 
     def __aiter__(self) -> AsyncIterator[Any]:
-        async def items() -> AsyncGenerator[Any, None]:
+        async def items() -> AsyncGenerator[Any]:
             async for item in self._target:
                 yield item
 

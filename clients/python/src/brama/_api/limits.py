@@ -59,8 +59,7 @@ class _AsyncioLimit:
     def __enter__(self) -> None:
         loop = self._loop
         task = self._task = sys.modules["asyncio"].current_task(loop)
-        # Python 3.10 does not count the requests to cancel a task.
-        self._earlier = getattr(task, "cancelling", int)()
+        self._earlier = task.cancelling() if task else 0
         shared = _thread.newest()
         if not shared or shared.loop is not loop or self._deadline < shared.at:
             shared = _SharedTimer(loop, self._deadline)
@@ -73,7 +72,7 @@ class _AsyncioLimit:
         if self._timer:
             self._timer.cancel()
         if self._expired:
-            is_only_cause = getattr(self._task, "uncancel", int)() <= self._earlier
+            is_only_cause = not self._task or self._task.uncancel() <= self._earlier
             if is_only_cause and isinstance(error, sys.modules["asyncio"].CancelledError):
                 raise self._timeout() from error
 

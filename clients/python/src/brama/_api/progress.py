@@ -76,7 +76,8 @@ class Progress:
                 waits.append(wait)
                 tasks += awaited_tasks[: _MAX_TASKS - len(tasks)]
         before, self._waits = self._waits, waits
-        has_moved = bool(before) and not (len(waits) == len(before) and all(map(is_, waits, before)))
+        is_same = len(waits) == len(before) and all(map(is_, waits, before, strict=True))
+        has_moved = bool(before) and not is_same
         # A cancellation also moves a block that has hung. So such a block must last one more look.
         if self._has_resumed or (has_moved and not self._has_hung):
             self._moved_at = self._now()

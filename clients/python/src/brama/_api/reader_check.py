@@ -21,7 +21,7 @@ async def sample(call, yes):
 
 
 class _Result(nullcontext[None]):
-    def __await__(self) -> Generator[None, None, None]:
+    def __await__(self) -> Generator[None]:
         yield from ()
 
 

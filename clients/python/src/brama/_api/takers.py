@@ -16,13 +16,13 @@ from .reader_check import check_reader
 
 # The packages of the guards: this one, and that of `Circuit`.
 _OWN_PACKAGES = (__package__, str(__package__).rpartition(".")[0])
-_AWAITS = {"GET_AWAITABLE": "await", "BEFORE_ASYNC_WITH": "await", "RETURN_VALUE": "return"}
+_AWAITS = {"GET_AWAITABLE": "await", "RETURN_VALUE": "return"}
 # The functions of asyncio that await their first argument, with the name of that argument.
 _AWAITED_ARGUMENTS = {"wait_for": "fut", "shield": "arg", "ensure_future": "coro_or_future"}
 # These instructions neither take nor give a value.
-_SKIPPED = ("EXTENDED_ARG", "KW_NAMES", "NOP", "NOT_TAKEN", "PRECALL", *UNCONDITIONAL_JUMPS)
+_SKIPPED = ("EXTENDED_ARG", "NOP", "NOT_TAKEN", *UNCONDITIONAL_JUMPS)
 # The instructions of calls without `*` and `**`.
-_CALLS = ("CALL", "CALL_KW", "CALL_FUNCTION", "CALL_FUNCTION_KW", "CALL_METHOD")
+_CALLS = ("CALL", "CALL_KW")
 _VARIABLES = ("LOAD_DEREF", "LOAD_FAST", "LOAD_GLOBAL")
 
 
@@ -118,9 +118,8 @@ def _callee(code: CodeType, offset: int) -> list[dis.Instruction]:
 @lru_cache(maxsize=1024)
 def _taker(code: CodeType, offset: int) -> _Taker:
     """What takes the result of the call at `offset`."""
-    whole = path_through(code, offset)
-    path, at = _essentials(whole, offset)
-    # From Python 3.14, `async with` copies the result, and loads this method from the copy.
+    path, at = _essentials(path_through(code, offset), offset)
+    # `async with` copies the result, and loads this method from the copy.
     following = [(step.opname, step.argrepr) for step, _ in path[at + 1 : at + 3]]
     if following == [("COPY", ""), ("LOAD_SPECIAL", "__aexit__")]:
         return _Taker(["await"])
@@ -132,16 +131,16 @@ def _taker(code: CodeType, offset: int) -> _Taker:
     if any(step.opname.startswith("CALL") and after == height for step, after in path[start:at]):
         return _Taker([""])  # It is a method of what the named function returns.
     previous, top = path[end - 1]
-    keywords = _keywords(code, [step for step, _ in whole if previous.offset <= step.offset <= taker.offset])
+    keywords = previous.argval if taker.opname == "CALL_KW" else ()
     arguments: list[int | str] = [*range(taker.argval - len(keywords)), *keywords]
-    later = top - path[at][1] - taker.opname.endswith("_KW")
+    later = top - path[at][1] - (taker.opname == "CALL_KW")
     names = [str(step.argval) for step, _ in path[start : at + 1] if step.opname != "PUSH_NULL"]
     return _Taker(names, arguments[-1 - later] if 0 <= later < len(arguments) else "")
 
 
 def _takes(step: dis.Instruction, after: int, height: int) -> bool:
     """Whether a step uses the value at `height`. One that drops a condition above it does not."""
-    return after < height or (after == height and not step.opname.startswith(("POP_", "JUMP_IF_")))
+    return after < height or (after == height and not step.opname.startswith("POP_"))
 
 
 def _essentials(whole: Path, offset: int) -> tuple[Path, int]:
@@ -153,10 +152,3 @@ def _essentials(whole: Path, offset: int) -> tuple[Path, int]:
 def _start(path: Path, at: int, height: int) -> int:
     """Where the expression around the step `at` begins whose value has this `height`."""
     return max((index + 1 for index in range(at) if path[index][1] < height), default=0)
-
-
-def _keywords(code: CodeType, steps: list[dis.Instruction]) -> tuple[str, ...]:
-    """`steps` are a call, with its prefixes and the step before them."""
-    if steps[-1].opname.endswith("_KW"):
-        return tuple(steps[0].argval)
-    return next((code.co_consts[step.arg or 0] for step in steps if step.opname == "KW_NAMES"), ())

@@ -12,7 +12,7 @@ from contextlib import suppress
 _MADV_WIPEONFORK = 18
 
 
-def _page_that_forks_clear() -> "memoryview[int] | None":
+def _page_that_forks_clear() -> memoryview[int] | None:
     if sys.platform != "linux":
         return None
     with suppress(ImportError, OSError):

@@ -24,7 +24,7 @@ class Facts(NamedTuple):
     network: bool = False
     fatal: bool = False
     retry_after_ms: int | None = None
-    members: tuple["Facts", ...] = ()
+    members: tuple[Facts, ...] = ()
 
     def key(self) -> object:
         """A key that is equal for facts that differ only in the lengths of their times to retry."""

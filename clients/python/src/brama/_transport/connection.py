@@ -22,7 +22,7 @@ from .tls import read_tls
 _MAX_IDLE_SECONDS = 30
 _MAX_MESSAGE_BYTES = 16 << 20
 # The ids and the data of server-sent events.
-Messages = Generator[tuple[str, Json], None, None]
+Messages = Generator[tuple[str, Json]]
 
 
 class Connection:
