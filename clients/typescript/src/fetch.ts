@@ -101,8 +101,9 @@ class Upload {
   private threw = false;
 
   constructor(private readonly body: unknown) {
-    const isIterable = Symbol.asyncIterator in Object(body);
-    const isStream = "pipe" in Object(body) || "pipeTo" in Object(body);
+    const source = Object(body) as object;
+    const isIterable = Symbol.asyncIterator in source;
+    const isStream = "pipe" in source || "pipeTo" in source;
     this.replacement = isIterable && !isStream ? this.watch(body as AsyncIterable<Uint8Array>) : undefined;
   }
 

@@ -82,13 +82,10 @@ describe("HTTP", () => {
         const signal = leaving();
         return circuit.call(() => fetch(url, { signal }).catch(hideCause), { signal });
       },
-      (circuit) => circuit.call(() => undici.fetch(url, { signal: leaving(left) })),
+      (circuit) => circuit.call(() => undici.fetch(url, { signal: leaving() })),
       (circuit) => circuit.callWithSignal((signal) => request({ signal }), { signal: leaving(left) }),
       ({ client, name }) => new CircuitBreaker(request, { client, name }).fire({ signal: leaving(left) }),
     );
-    // From Node.js 24, only the signal shows that the program's own reason is an abort.
-    if (parseInt(process.versions.node) < 24)
-      await areIgnored((circuit) => circuit.call(() => fetch(url, { signal: leaving(left) })));
   });
 
   test("timeouts have their class", async () => {
@@ -116,12 +113,11 @@ describe("HTTP", () => {
 
   test("statuses are classes", async () => {
     const url = `${await origin}/503`;
-    // The global dispatcher can be that of Node.js, which has lost `throwOnError`.
-    const dispatcher = new undici.Agent();
+    const dispatcher = new undici.Agent().compose(undici.interceptors.responseError());
     await failsAs(
       "503",
       (circuit) => circuit.call(() => http.get(url)),
-      (circuit) => circuit.call(() => undici.request(url, { dispatcher, throwOnError: true })),
+      (circuit) => circuit.call(() => undici.request(url, { dispatcher })),
       (circuit) => guardFetch(circuit, { fetch: undici.fetch })(url),
     );
   });

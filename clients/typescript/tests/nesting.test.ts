@@ -1,7 +1,6 @@
 /** The storage that tells an inner call of its outer calls. */
 
 import assert from "node:assert/strict";
-import { AsyncLocalStorage } from "node:async_hooks";
 import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 
@@ -18,24 +17,11 @@ function end(nesting: Nesting, ticket: Ticket): void {
   nesting.end();
 }
 
-test("the calls of one turn disable the storage once, and never under a running call", async (t) => {
-  const disable = t.mock.method(AsyncLocalStorage.prototype, "disable");
+test("a call stays the outer one across turns, also after other calls have ended", async () => {
   const nesting = new Nesting();
-  const makeCalls = (): void => {
-    for (let number = 0; number < 3; number++) {
-      const call = begin(nesting);
-      nesting.run(call, String);
-      end(nesting, call);
-    }
-  };
-  makeCalls();
+  end(nesting, begin(nesting));
   const long = begin(nesting);
   assert.equal(await nesting.run(long, () => nextTurn().then(() => nesting.outer)), long);
-  assert.equal(disable.mock.callCount(), 0);
-  end(nesting, long);
-  makeCalls();
-  await nextTurn();
-  assert.equal(disable.mock.callCount(), 1);
 });
 
 test("the outer call is the innermost running one of the same circuit", () => {

@@ -55,7 +55,7 @@ test("all examples run, and the OpenTelemetry SDK gets the metrics of the recipe
     import * as api from "@opentelemetry/api";
     import { MeterProvider, MetricReader } from "@opentelemetry/sdk-metrics";
     import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
-    import { BasicTracerProvider } from "@opentelemetry/sdk-trace-base";
+    import { TracerProvider } from "@opentelemetry/sdk-trace";
     import { createServer } from "node:http";
     api.context.setGlobalContextManager(new AsyncLocalStorageContextManager());
     const reader = new (class extends MetricReader { async onShutdown() {} async onForceFlush() {} })();
@@ -71,7 +71,7 @@ test("all examples run, and the OpenTelemetry SDK gets the metrics of the recipe
     const down = new Client({ standalone: true }).circuit("down");
     await down.open({ expiry: 599_999 });
     const server = createServer((request, response) => {
-      new BasicTracerProvider().getTracer("test").startActiveSpan("request", async (span) => {
+      new TracerProvider().getTracer("test").startActiveSpan("request", async (span) => {
         await down.call(String).catch((error) => unavailable(error, request, response));
         console.log(JSON.stringify(span.attributes));
       });

@@ -108,13 +108,17 @@ test("an aborted signal among the arguments excuses no other error", async () =>
   }
 });
 
-test("the timeout of a minified SDK keeps its class, and means a timeout", async () => {
-  const [circuit, { models }] = [
-    client.circuit(randomUUID(), { policy: { adaptive: true } }),
-    await sdk("hang", Minified),
-  ];
-  await assert.rejects(circuit.call(() => models.list({ timeout: 20 })));
-  assert.equal(await verdict(circuit), "Error timeout");
+test("the timeout of a minified SDK means a timeout, also without its cause", async () => {
+  const { models } = await sdk("hang", Minified);
+  const error: unknown = await models.list({ timeout: 20 }).catch((thrown: unknown) => thrown);
+  assert.ok(error instanceof Error && error.cause);
+  for (const expected of ["timeout timeout", "Error timeout"]) {
+    const circuit = client.circuit(randomUUID(), { policy: { adaptive: true } });
+    await circuit.register(); // A wait for that would excuse the timeout.
+    await assert.rejects(circuit.call(() => Promise.reject(error)));
+    assert.equal(await verdict(circuit), expected);
+    delete error.cause;
+  }
 });
 
 test("a 403 with Retry-After is throttled, only for an adaptive circuit without a rule", async () => {

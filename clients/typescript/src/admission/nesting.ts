@@ -7,7 +7,6 @@
 
 import { AsyncLocalStorage } from "node:async_hooks";
 
-import { afterTurn } from "../base/time.js";
 import type { Ticket } from "./ticket.js";
 
 /** An outer call. Each circuit has one `Nesting`, so `nesting` identifies the call's circuit. */
@@ -20,22 +19,6 @@ interface Outer {
 
 /** The outer calls of the code that runs now, of any circuit. The innermost comes first. */
 const around = new AsyncLocalStorage<Outer>();
-/** The running calls of all circuits that can share. */
-let allSharing = 0;
-let isDisableDue = false;
-
-/**
- * An enabled storage makes each promise of the process slower. But to switch it costs more than a
- * call, so the calls of one turn of the event loop share one switch.
- */
-function disableAfterTurn(): void {
-  if (isDisableDue) return;
-  isDisableDue = true;
-  afterTurn(() => {
-    isDisableDue = false;
-    if (allSharing === 0) around.disable();
-  });
-}
 
 /** The outer calls that still run. It unlinks the others, or a relay of calls would keep all. */
 function runningCalls(): Outer | undefined {
@@ -64,7 +47,6 @@ export class Nesting {
   /** Counts an admitted call that can share. Each such call needs one `begin` and one `end`. */
   begin(): void {
     this.sharing++;
-    allSharing++;
   }
 
   /** Runs the function of a call that can share. All code that it starts is inside the call. */
@@ -74,6 +56,5 @@ export class Nesting {
 
   end(): void {
     this.sharing--;
-    if (--allSharing === 0) disableAfterTurn();
   }
 }

@@ -1,6 +1,6 @@
 /** Reads the fields of errors and results. Their getters are foreign code, which can throw. */
 
-import { isNativeError, isPromise } from "node:util/types";
+import { isPromise } from "node:util/types";
 
 const MAX_PROTOTYPES = 16;
 
@@ -87,7 +87,7 @@ export function isObject(value: unknown): value is object {
 }
 
 export function isError(value: unknown): boolean {
-  return isObject(value) && (isNativeError(value) || value instanceof Error);
+  return isObject(value) && (Error.isError(value) || value instanceof Error);
 }
 
 export function asObject(value: unknown): object | undefined {

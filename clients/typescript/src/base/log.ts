@@ -31,7 +31,7 @@ function escaped(character: string): string {
 export class Log {
   private readonly warnedAt = new Map<string, number>();
 
-  constructor(private readonly logger: Logger = standardError) {}
+  constructor(private readonly logger = standardError) {}
 
   write(level: keyof Logger, message: string): void {
     try {

@@ -8,7 +8,7 @@ import { performance } from "node:perf_hooks";
 import * as timers from "node:timers";
 
 const MAX_DELAY = 2 ** 31 - 1;
-const { setTimeout: start, clearTimeout: clear, setImmediate: immediate } = timers;
+const { setTimeout: start, clearTimeout: clear } = timers;
 /** The async context in which the package was loaded. */
 const background = new AsyncResource("brama");
 
@@ -31,11 +31,6 @@ export function detached<T>(work: () => T): T {
 /** Runs `work` after the current task, outside the caller's async context. */
 export function soon(work: () => void): void {
   detached(() => void Promise.resolve().then(work));
-}
-
-/** Runs `work` after this turn of the event loop. That does not keep the process alive. */
-export function afterTurn(work: () => void): void {
-  detached(() => immediate(work).unref());
 }
 
 /** A delay that timers accept. */

@@ -56,7 +56,7 @@ const MISTAKE_TEXT = new RegExp(
   [
     ...["^Headers\\.\\w+: ", "^Cannot convert argument to a ByteString"],
     ...["^Request with GET/HEAD method cannot have body", "^Only absolute URLs are supported"],
-    // From Node.js 24, the stack does not show that these come from `fetch`.
+    // The stack does not show that these come from `fetch`.
     ...[
       "^'.*' (?:is not a valid HTTP method|HTTP method is unsupported)\\.",
       "^(?:Request|Headers) constructor: ",
@@ -77,7 +77,7 @@ const NETWORK_CODES = /^(?:ECONN|EHOST|ENET|EAI_|ENOTFOUND|EPIPE|UND_ERR_SOCKET)
 const ILLEGAL_HEADER = "is not a legal HTTP header";
 /** The error of node-fetch lacks the reason of its signal, but it is made in the signal's timer. */
 const SIGNAL_TIMER = "_onTimeout (node:internal/abort_controller";
-/** Before Node.js 24, `fetch` gives all that it rejects with a stack that begins in this way. */
+/** How the stack begins if undici's `fetch` has put itself on the error that it rejects with. */
 const FETCH_FRAME =
   /^ {4}at (?:async )?(?:node:internal\/deps\/undici\/undici:|[\w.]*fetch \(.*undici[\w/\\]*[/\\](?:index\.js|undici):)/;
 
@@ -179,7 +179,7 @@ export function isStatus(value: unknown): value is number {
 
 /** The name of an error, or that of its class if it has none of its own. */
 export function typeOf(error: Thrown): string | undefined {
-  const own: unknown = error.name === "Error" && (error.constructor as { name?: unknown } | undefined)?.name;
+  const own = error.name === "Error" && (error.constructor as { name?: unknown } | undefined)?.name;
   return [own, error.name].find(isText);
 }
 
@@ -230,7 +230,7 @@ function isBadRedirect(chain: Thrown[]): boolean {
 function isMistake(error: Thrown): boolean {
   // With a response, the code and the text can be those of the server's own limiters.
   if (responseStatus(error)) return false;
-  const type: unknown = (error.constructor as { name?: unknown } | undefined)?.name;
+  const type = (error.constructor as { name?: unknown } | undefined)?.name;
   if (MISTAKE_CODES.has(get(error, "code")) || (isText(type) && LIMITER_TYPES.test(type))) return true;
   // Only the ends of a long text are read.
   const text = messageOf(error);

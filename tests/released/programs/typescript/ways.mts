@@ -89,7 +89,7 @@ export async function consume(result: unknown): Promise<unknown> {
 }
 
 function isStream(value: unknown): value is AsyncIterable<unknown> {
-  return Symbol.asyncIterator in Object(value);
+  return Symbol.asyncIterator in (Object(value) as object);
 }
 
 function settings(
