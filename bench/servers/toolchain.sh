@@ -1,6 +1,6 @@
 # What `scripts/bench` and `check` share. For `source`, after scripts/common.sh.
 
-# The toolchain of the Go client turns downloads off. The libraries here need them, and Go 1.25.
+# The toolchain of the Go client turns downloads off. The libraries here need them.
 proxy=${GOPROXY:-}
 source clients/go/toolchain.sh
 export GOPROXY=$proxy GOTOOLCHAIN=auto

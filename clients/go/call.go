@@ -189,7 +189,7 @@ func (c *Call) Ignore() {
 
 func (c *Call) failIfRunning() {
 	if c.circuit != nil {
-		c.end(outcome.Outcome{Kind: outcome.Failed, Failure: outcome.Failure{Reason: "the call has panicked", Class: "panic"}})
+		c.end(outcome.Outcome{Kind: outcome.Failed, Reason: "the call has panicked", Class: "panic"})
 	}
 }
 

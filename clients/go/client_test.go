@@ -45,9 +45,7 @@ func TestTotalsAreExactWithManyGoroutines(t *testing.T) {
 	var admitted, rejections atomic.Uint64
 	var group sync.WaitGroup
 	for worker := range 8 {
-		group.Add(1)
-		go func() {
-			defer group.Done()
+		group.Go(func() {
 			for number := range 300 {
 				err := circuit.Do(background, func(context.Context) error {
 					admitted.Add(1)
@@ -59,7 +57,7 @@ func TestTotalsAreExactWithManyGoroutines(t *testing.T) {
 					time.Sleep(time.Millisecond)
 				}
 			}
-		}()
+		})
 	}
 	group.Wait()
 	found := status(t, circuit)
@@ -267,7 +265,7 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 
 func goroutines() map[string]bool {
 	ids, stacks := map[string]bool{}, make([]byte, 1<<20)
-	for _, stack := range strings.Split(string(stacks[:runtime.Stack(stacks, true)]), "\n\n") {
+	for stack := range strings.SplitSeq(string(stacks[:runtime.Stack(stacks, true)]), "\n\n") {
 		ids[strings.Fields(stack)[1]] = true
 	}
 	return ids

@@ -1,3 +1,3 @@
 module brama.example/brama.git/clients/go
 
-go 1.23
+go 1.27

@@ -25,13 +25,11 @@ func together(count int, work func(context.Context) error) error {
 	defer cancel(nil)
 	var group sync.WaitGroup
 	for range count {
-		group.Add(1)
-		go func() {
-			defer group.Done()
+		group.Go(func() {
 			if err := work(ctx); err != nil {
 				cancel(err)
 			}
-		}()
+		})
 	}
 	group.Wait()
 	return context.Cause(ctx)

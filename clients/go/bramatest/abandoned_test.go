@@ -1,5 +1,3 @@
-//go:build go1.25
-
 package bramatest
 
 import (
@@ -58,8 +56,7 @@ func leaveDownload(circuit *brama.Circuit, gap time.Duration) {
 func together(calls ...func()) {
 	var group sync.WaitGroup
 	for _, call := range calls {
-		group.Add(1)
-		go func() { defer group.Done(); call() }()
+		group.Go(func() { ; call() })
 	}
 	group.Wait()
 }

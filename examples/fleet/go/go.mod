@@ -1,6 +1,6 @@
 module checkout
 
-go 1.23
+go 1.27
 
 require brama.example/brama.git/clients/go v0.0.0
 

@@ -35,7 +35,7 @@ func TestOnlyTheLastItemKeepsALongText(t *testing.T) {
 func TestOldOutcomesKeepTheClassesAndFactsThatFitIntoAnItem(t *testing.T) {
 	var waiting outcomes
 	for round := range 2 * 20 {
-		o := outcome.Outcome{Kind: outcome.Failed, Failure: outcome.Failure{Class: fmt.Sprint(400 + round/2), Facts: &outcome.Facts{}}}
+		o := outcome.Outcome{Kind: outcome.Failed, Class: fmt.Sprint(400 + round/2), Facts: &outcome.Facts{}}
 		i := waiting.itemFor(&grant{generation: 1}, o.Kind, "", 1)
 		i.count(&o, 1, false)
 		i.facts.Add(&o.Failure, 0)
@@ -47,7 +47,7 @@ func TestOldOutcomesKeepTheClassesAndFactsThatFitIntoAnItem(t *testing.T) {
 
 	// More than maxCount failures are split into two items. Neither gets the count of the class,
 	// because that would exceed the item's own failures.
-	waiting.old.count(&outcome.Outcome{Kind: outcome.Failed, Failure: outcome.Failure{Class: "404"}}, maxCount+1, false)
+	waiting.old.count(&outcome.Outcome{Kind: outcome.Failed, Class: "404"}, maxCount+1, false)
 	parts := waiting.take(base.Name{}, &base.Reporting{}, 1, true)
 	equal(t, fmt.Sprint(len(parts), len(parts[0].Classes), len(parts[1].Classes)), "2 0 0")
 }

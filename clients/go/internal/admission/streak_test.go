@@ -28,7 +28,7 @@ func history(t *testing.T, report base.Reporting, withStreaks bool) (seen []stri
 	for number := range 3000 {
 		o := outcome.Outcome{Kind: outcome.Succeeded}
 		if random.IntN(10) < 6 {
-			o = outcome.Outcome{Kind: outcome.Failed, Failure: outcome.Failure{Reason: fmt.Sprint(number), Class: strings.Repeat("c", random.IntN(11)/10)}}
+			o = outcome.Outcome{Kind: outcome.Failed, Reason: fmt.Sprint(number), Class: strings.Repeat("c", random.IntN(11)/10)}
 		}
 		if !withStreaks {
 			g.streak.grant = nil

@@ -350,8 +350,6 @@ func Encode(message any) []byte {
 // RandomID has 128 random bits, as 32 hexadecimal digits.
 func RandomID() string {
 	var id [16]byte
-	if _, err := rand.Read(id[:]); err != nil {
-		panic(err) // As rand.Read itself does from Go 1.24 on.
-	}
+	rand.Read(id[:]) // It never fails.
 	return hex.EncodeToString(id[:])
 }

@@ -254,9 +254,7 @@ func fanOut(ctx context.Context, circuit *brama.Circuit, c *command) answer {
 	var admitted, succeeded atomic.Int64
 	var group sync.WaitGroup
 	for range c.Count {
-		group.Add(1)
-		go func() {
-			defer group.Done()
+		group.Go(func() {
 			if err := circuit.Do(ctx, func(ctx context.Context) error {
 				admitted.Add(1)
 				return work(ctx, 's', c)
@@ -265,7 +263,7 @@ func fanOut(ctx context.Context, circuit *brama.Circuit, c *command) answer {
 			} else {
 				succeeded.Add(1)
 			}
-		}()
+		})
 	}
 	group.Wait()
 	return answer{"admitted": admitted.Load(), "succeeded": succeeded.Load()}

@@ -85,5 +85,5 @@ func (h *HangRule) Counts(began base.Instant, delivered Deliveries, now base.Ins
 // Abandoned is the outcome of a call for which Counts is true.
 func Abandoned(after time.Duration) Outcome {
 	reason := fmt.Sprintf("abandoned after %.3f s", after.Seconds())
-	return Outcome{Kind: Failed, Cancelled: true, Failure: Failure{Reason: reason, Class: ClassTimeout}}
+	return Outcome{Kind: Failed, Cancelled: true, Reason: reason, Class: ClassTimeout}
 }

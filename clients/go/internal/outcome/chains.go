@@ -70,7 +70,7 @@ func (s *factSearch) visitForeign(err error) (chains []statement) {
 	if reflect.TypeOf(err) == publicErrors.Rejection {
 		return []statement{{isAborted: true}}
 	}
-	r := reading{search: s, statement: statement{names: namesOf(err)}}
+	r := reading{search: s, names: namesOf(err)}
 	defer func() {
 		if recover() != nil && chains == nil {
 			chains = []statement{r.statement} // A method has panicked. The facts so far still count.

@@ -69,7 +69,7 @@ func (c *Classifier) Classify(ctx context.Context, err error, call EndedCall) Ou
 
 // TimedOut is the outcome of a call that has passed a limit of the client.
 func (c *Classifier) TimedOut(how string, limit time.Duration) Outcome {
-	return Outcome{Kind: Failed, Failure: Failure{Reason: fmt.Sprint(how, " ", limit), Class: ClassTimeout}}
+	return Outcome{Kind: Failed, Reason: fmt.Sprint(how, " ", limit), Class: ClassTimeout}
 }
 
 // describe allocates only for the functions of the program, and for errors with a type.

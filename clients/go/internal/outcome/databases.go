@@ -39,7 +39,7 @@ var sentinels = func() map[string]*Facts {
 		"memcache.ErrCASConflict":         "memcache: compare-and-swap conflict",
 		"memcache.ErrMalformedKey":        "malformed: key is too long or contains invalid characters",
 	} {
-		byText[text] = &Facts{chainFacts: chainFacts{types: name}}
+		byText[text] = &Facts{types: name}
 	}
 	return byText
 }()

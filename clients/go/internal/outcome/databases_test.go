@@ -179,9 +179,9 @@ func TestReasonsHaveNoValuesOfWrappersAndGroups(t *testing.T) {
 		{&postgrestError{text: value, Code: "22P02"}, "postgrestError: SQLSTATE 22P02"},
 		{writeException{value, []writeError{{text: value, Code: 11000}}}, "writeError: error 11000"},
 		{batch(mssqlError{value, 2627, 14, nil}, mssqlError{value, 3621, 0, nil}), "mssqlError: error 2627"},
-		{fmt.Errorf("save: %w", &validationError{value}), "validationError"},
+		{fmt.Errorf("save: %w", error(&validationError{value})), "validationError"},
 
-		{fmt.Errorf("insert: %w", full), "insert: Too many connections"},
+		{fmt.Errorf("insert: %w", error(full)), "insert: Too many connections"},
 		{errors.Join(duplicate, full), "Too many connections"},
 		{errors.Join(duplicate, refused), refused.Error()},
 		{postgres("FATAL", "22023"), value.Message},

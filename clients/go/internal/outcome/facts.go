@@ -24,7 +24,7 @@ type Facts struct {
 	members []chainFacts
 }
 
-var timeoutFacts = &Facts{chainFacts: chainFacts{timeout: true}}
+var timeoutFacts = &Facts{timeout: true}
 
 // chainFacts are the facts of an error with its causes.
 type chainFacts struct {

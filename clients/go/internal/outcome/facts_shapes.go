@@ -54,7 +54,7 @@ var roles = func() map[string]role {
 			"body responsebody payload data event rawjson",
 		roleCause: "err error cause origerr",
 	} {
-		for _, name := range strings.Fields(names) {
+		for name := range strings.FieldsSeq(names) {
 			byName[name] = role
 		}
 	}

@@ -5,17 +5,14 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"net/url"
-	"strings"
 
 	brama "brama.example/brama.git/clients/go"
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb"
 	"github.com/aws/aws-sdk-go-v2/service/dynamodb/types"
-	"github.com/google/go-github/v74/github"
+	"github.com/google/go-github/v94/github"
 	"github.com/sashabaranov/go-openai"
-	"github.com/stripe/stripe-go/v76"
-	"github.com/stripe/stripe-go/v76/paymentintent"
+	"github.com/stripe/stripe-go/v87"
 )
 
 type guardedCall func(ctx context.Context, circuit *brama.Circuit, stream bool) error
@@ -63,11 +60,15 @@ func connectDynamoDB(address string, web *http.Client) guardedCall {
 }
 
 func connectGitHub(address string, web *http.Client) guardedCall {
-	client := github.NewClient(web).WithAuthToken("dummy")
-	client.BaseURL = &url.URL{Scheme: "http", Host: strings.TrimPrefix(address, "http://"), Path: "/"}
+	// After a refusal, the library would otherwise refuse all calls itself until Retry-After.
+	client, err := github.NewClient(
+		github.WithTransport(web.Transport), github.WithTimeout(web.Timeout), github.WithAuthToken("dummy"),
+		github.WithURLs(new(address+"/"), nil), github.WithDisableRateLimitCheck(),
+	)
+	if err != nil {
+		panic(err)
+	}
 	return guarded(func(ctx context.Context) (*github.Repository, error) {
-		// After a refusal, the library would otherwise refuse all calls itself until Retry-After.
-		ctx = context.WithValue(ctx, github.BypassRateLimitCheck, true)
 		repository, _, err := client.Repositories.Get(ctx, "acme", "shop")
 		return repository, err
 	})
@@ -103,13 +104,13 @@ func connectOpenAI(address string, web *http.Client) guardedCall {
 }
 
 func connectStripe(address string, web *http.Client) guardedCall {
-	client := paymentintent.Client{Key: "sk_test_dummy", B: stripe.GetBackendWithConfig(stripe.APIBackend, &stripe.BackendConfig{
+	client := stripe.NewClient("sk_test_dummy", stripe.WithBackends(stripe.NewBackendsWithConfig(&stripe.BackendConfig{
 		URL: &address, HTTPClient: web, MaxNetworkRetries: stripe.Int64(0), EnableTelemetry: stripe.Bool(false),
 		LeveledLogger: &stripe.LeveledLogger{Level: stripe.LevelNull},
-	})}
+	})))
 	return guarded(func(ctx context.Context) (*stripe.PaymentIntent, error) {
-		return client.New(&stripe.PaymentIntentParams{
-			Params: stripe.Params{Context: ctx}, Amount: stripe.Int64(100), Currency: stripe.String("eur"),
+		return client.V1PaymentIntents.Create(ctx, &stripe.PaymentIntentCreateParams{
+			Amount: stripe.Int64(100), Currency: stripe.String("eur"),
 		})
 	})
 }
