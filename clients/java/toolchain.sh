@@ -21,12 +21,12 @@ jdk_home() {
   echo "$tool/lib/jvm"
 }
 
-# Whether JDK 17 and Maven are there. Installs them if it can, and puts them on the PATH.
+# Whether JDK 25 and Maven are there. Installs them if it can, and puts them on the PATH.
 have_java() {
   local home
-  home=$(jdk_home 17) || return 1
+  home=$(jdk_home 25) || return 1
   export JAVA_HOME=$home PATH=$home/bin:$PATH
-  command -v mvn > /dev/null || have_conda maven=3.9 --no-deps
+  command -v mvn > /dev/null || have_conda maven=3.10 --no-deps
 }
 
 # `maven ARGUMENT..`: Maven for all modules, which prints only problems.

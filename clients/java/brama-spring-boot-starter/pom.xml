@@ -71,7 +71,7 @@
     <dependency>
       <groupId>org.aspectj</groupId>
       <artifactId>aspectjweaver</artifactId>
-      <version>1.9.25.1</version>
+      <version>1.9.27</version>
       <scope>provided</scope>
     </dependency>
     <dependency>

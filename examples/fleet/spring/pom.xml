@@ -55,7 +55,7 @@
       <!-- examples/fleet/build makes the launcher from this file. -->
       <plugin>
         <artifactId>maven-dependency-plugin</artifactId>
-        <version>3.8.1</version>
+        <version>3.11.0</version>
         <executions>
           <execution>
             <phase>compile</phase>

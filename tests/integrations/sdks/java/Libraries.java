@@ -6,7 +6,7 @@ import com.stripe.param.PaymentIntentCreateParams;
 import feign.Feign;
 import feign.Request;
 import feign.RequestLine;
-import feign.Retryer;
+import feign.RetryPolicy;
 import java.net.URI;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -83,7 +83,7 @@ final class Libraries {
   private static Caller feign(String url, Duration timeout) {
     var options = new Request.Options(timeout, timeout, false);
     Shop shop =
-        Feign.builder().retryer(Retryer.NEVER_RETRY).options(options).target(Shop.class, url);
+        Feign.builder().retryPolicy(RetryPolicy.never()).options(options).target(Shop.class, url);
     return stream -> shop.get();
   }
 

@@ -64,9 +64,7 @@ import javax.net.ssl.X509TrustManager;
 import org.junit.jupiter.api.BeforeAll;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
-import org.junit.jupiter.api.condition.EnabledForJreRange;
 import org.junit.jupiter.api.condition.EnabledIfEnvironmentVariable;
-import org.junit.jupiter.api.condition.JRE;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
 
@@ -106,12 +104,6 @@ final class ClusterTest {
         .acquireTimeout(HOUR)
         .unreachableAfter(HOUR)
         .build();
-  }
-
-  /** These tests are compiled for Java 17. */
-  private static ExecutorService virtualThreads() throws ReflectiveOperationException {
-    return (ExecutorService)
-        Executors.class.getMethod("newVirtualThreadPerTaskExecutor").invoke(null);
   }
 
   private static Json get(String path) throws IOException {
@@ -448,9 +440,8 @@ final class ClusterTest {
   }
 
   @Test
-  @EnabledForJreRange(min = JRE.JAVA_21)
   void virtualThreadsWaitWithoutTheirCarriers() throws Exception {
-    ExecutorService threads = virtualThreads();
+    ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor();
     try (var silent = new ServerSocket(0, 50, InetAddress.getLoopbackAddress())) {
       BramaClient client = waitingFor(silent);
       var waiting = new CopyOnWriteArrayList<Thread>();
@@ -471,9 +462,8 @@ final class ClusterTest {
   }
 
   @Test
-  @EnabledForJreRange(min = JRE.JAVA_21)
   void aTimeoutEndsTheReadOfAVirtualThread() throws Exception {
-    ExecutorService threads = virtualThreads();
+    ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor();
     try (var silent = new ServerSocket(0, 50, InetAddress.getLoopbackAddress());
         var socket = new Socket(silent.getInetAddress(), silent.getLocalPort());
         BramaClient client = patient().build()) {

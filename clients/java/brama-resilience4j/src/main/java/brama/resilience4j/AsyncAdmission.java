@@ -60,7 +60,7 @@ public final class AsyncAdmission {
         .flatMapMany(decision -> new Decided<>(breaker, decision, guarded))
         .doFinally(
             signal -> {
-              var unused = future.thenAccept(giveUp);
+              var _ = future.thenAccept(giveUp);
             });
   }
 

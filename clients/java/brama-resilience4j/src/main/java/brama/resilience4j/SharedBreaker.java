@@ -212,7 +212,7 @@ final class SharedBreaker implements CircuitBreaker {
     } catch (Throwable error) {
       work = CompletableFuture.failedFuture(error);
     }
-    var unused =
+    var _ =
         work.whenComplete(
             (result, error) -> {
               try {

@@ -2,6 +2,7 @@ package brama.client.junit;
 
 import brama.client.BramaClient;
 import java.util.Map;
+import java.util.Objects;
 import org.junit.jupiter.api.extension.AfterAllCallback;
 import org.junit.jupiter.api.extension.AfterEachCallback;
 import org.junit.jupiter.api.extension.ExtensionContext;
@@ -25,12 +26,14 @@ public final class BramaExtension
   }
 
   @Override
+  @SuppressWarnings("deprecation") // Spring Boot 3.5 has JUnit 5, which lacks computeIfAbsent.
   public BramaClient resolveParameter(ParameterContext parameter, ExtensionContext test) {
-    return store(test)
-        .getOrComputeIfAbsent(
-            test.getUniqueId(),
-            id -> BramaClient.builder().variables(Map.of()).standalone(true).build(),
-            BramaClient.class);
+    return Objects.requireNonNull(
+        store(test)
+            .getOrComputeIfAbsent(
+                test.getUniqueId(),
+                id -> BramaClient.builder().variables(Map.of()).standalone(true).build(),
+                BramaClient.class));
   }
 
   @Override

@@ -123,6 +123,7 @@ public final class Probes {
   }
 
   /** Notes that a probe was cancelled. Returns whether the rejection of a sibling is blamed. */
+  @SuppressWarnings("ReferenceEquality")
   boolean onCancelled(CallState ticket, long now) {
     for (Probe probe : current) {
       if (probe.ticket == ticket) {
@@ -178,6 +179,7 @@ public final class Probes {
   }
 
   /** Notes the end of a probe. {@code reported} says whether the cluster gets a report of it. */
+  @SuppressWarnings("ReferenceEquality")
   void onEnd(CallState ticket, Outcome outcome, boolean reported, long now) {
     for (Probe probe : current) {
       if (probe.ticket != ticket) {

@@ -143,6 +143,7 @@ public final class Recorder {
    * @param countedSlow whether the call was counted as slow while it ran
    * @param draw a random number from 0 to 1. A low one samples the call
    */
+  @SuppressWarnings("ReferenceEquality")
   public Outcome end(
       CallState ticket,
       boolean countedSlow,

@@ -79,6 +79,7 @@ public final class Scope {
     }
   }
 
+  @SuppressWarnings("ReferenceEquality")
   private static @Nullable Scope find(GateState gate) {
     Scope scope = CURRENT.get();
     while (scope != null && !(scope.ticket.gate() == gate && scope.isOpen())) {

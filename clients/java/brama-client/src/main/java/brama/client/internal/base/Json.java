@@ -117,36 +117,39 @@ public record Json(Map<String, Object> map) {
   }
 
   private static void write(Object value, StringBuilder out) {
-    if (value instanceof Json || value instanceof Map) {
-      String comma = "";
-      out.append('{');
-      for (var field : wrap(value).map.entrySet()) {
-        write(field.getKey(), out.append(comma));
-        write(field.getValue(), out.append(':'));
-        comma = ",";
-      }
-      out.append('}');
-    } else if (value instanceof Collection<?> list) {
-      String comma = "";
-      out.append('[');
-      for (Object entry : list) {
-        write(entry, out.append(comma));
-        comma = ",";
-      }
-      out.append(']');
-    } else if (value instanceof String text) {
-      out.append('"');
-      for (int i = 0; i < text.length(); i++) {
-        char c = text.charAt(i);
-        if (c < ' ') {
-          out.append("\\u").append(HexFormat.of().toHexDigits(c));
-        } else {
-          out.append(c == '"' || c == '\\' ? "\\" : "").append(c);
+    switch (value) {
+      case Json _, Map<?, ?> _ -> {
+        String comma = "";
+        out.append('{');
+        for (var field : wrap(value).map.entrySet()) {
+          write(field.getKey(), out.append(comma));
+          write(field.getValue(), out.append(':'));
+          comma = ",";
         }
+        out.append('}');
       }
-      out.append('"');
-    } else {
-      out.append(value);
+      case Collection<?> list -> {
+        String comma = "";
+        out.append('[');
+        for (Object entry : list) {
+          write(entry, out.append(comma));
+          comma = ",";
+        }
+        out.append(']');
+      }
+      case String text -> {
+        out.append('"');
+        for (int i = 0; i < text.length(); i++) {
+          char c = text.charAt(i);
+          if (c < ' ') {
+            out.append("\\u").append(HexFormat.of().toHexDigits(c));
+          } else {
+            out.append(c == '"' || c == '\\' ? "\\" : "").append(c);
+          }
+        }
+        out.append('"');
+      }
+      case null, default -> out.append(value);
     }
   }
 
