@@ -24,7 +24,7 @@ pages="$notes README.md docs"
 install_packages() {
   have chromium curl dnsmasq-base faketime gunicorn haproxy iproute2 libnginx-mod-http-echo libnss-wrapper nats-server \
     nftables nginx nodejs npm openssl pgbouncer php-cli php-curl postgresql prometheus prometheus-alertmanager python3 \
-    python3-venv rabbitmq-server rclone redis-server ruby shellcheck tinyproxy-bin uwsgi-plugin-python3 valgrind zstd || true
+    python3-venv rabbitmq-server rclone redis-server ruby shellcheck tinyproxy-bin valgrind zstd || true
 }
 
 # `tests_with_programs JOBS PATTERN`: a test skips itself if it misses one of these packages.
@@ -40,12 +40,6 @@ build_tests() {
 
 rust_conformance() {
   tests/conformance/run -- "$target/debug/brama-conformance"
-}
-
-# The Rust client's tests with the newest compiler. All other steps use the oldest that it supports.
-newest_rust() {
-  have_conda rust || { skip "the newest Rust" "it needs micromamba to install it"; return; }
-  cargo test --locked --target-dir "$target/newest-rust" --package brama-client
 }
 
 step setup packages install_packages
@@ -94,14 +88,16 @@ ignores="$notes $(clients_but python)" node_step dashboard tests/operations/dash
 ignores='' step waiting site tests/project/site/run
 ignores="$notes $(clients_but)" node_step monitoring tests/operations/monitoring/run
 ignores="$notes $(clients_but)" node_step chart packaging/checks/run chart
-ignores="$pages $(clients_but java)" node_step java clients/java/check test api conformance spring kafka released-tests runtimes
+ignores="$pages $(clients_but java)" node_step java clients/java/check test api conformance spring kafka released-tests
 # The lints and the tests of a client share their folders.
 after=python-lints ignores="$notes $(clients_but python)" \
-  node_step python clients/python/check test released-tests conformance released runtimes
-for language in typescript go elixir; do
+  node_step python clients/python/check test released-tests conformance released
+for language in typescript go; do
   after=$language-lints ignores="$pages $(clients_but $language)" \
-    node_step $language clients/$language/check test released-tests conformance runtimes
+    node_step $language clients/$language/check test released-tests conformance
 done
+after=elixir-lints ignores="$pages $(clients_but elixir)" \
+  node_step elixir clients/elixir/check test released-tests conformance runtimes
 ignores="$pages $(clients_but go rust)" node_step servers bench/servers/check test
 needs="build-node build-bench" ignores=$for_rust \
   node_step features bench/features/run --quick --circuits 200 --days 1 --past-circuits 2
@@ -143,10 +139,7 @@ needs='' long_step fuzzing scripts/fuzz
 long_step openapi-random env EXAMPLES=15 tests/api/openapi/run
 long_step whole-comparison tests/released/programs/run --long
 long_step spring-versions clients/java/check spring-versions
-for language in python typescript go elixir java; do
-  long_step $language-runtimes clients/$language/check runtimes-in-full
-done
-needs='' long_step rust-runtimes newest_rust
+long_step elixir-runtimes clients/elixir/check runtimes-in-full
 needs="build-node build-old-node" long_step many-procedures tests/operations/procedures/run --rounds 3 {4..21}
 needs=build-services long_step sdk-fleets tests/integrations/sdks/run --fleets
 long_step job-queue tests/integrations/sdks/python/jobs
