@@ -110,6 +110,8 @@ class Image:
         """An image with only this binary, and with its libraries unless it is static."""
         root = WORK / "image"
         libraries = re.findall(r"(/\S+) \(0x", attempt("ldd", binary).stdout)
+        if libraries:  # The loader needs it to find those of a compiler outside /usr.
+            libraries.append("/etc/ld.so.cache")
         for inside, outside in {"/usr/bin/brama": binary, **{path: Path(path) for path in libraries}}.items():
             mount_at(root, inside, outside, writable=False)
         return Image(root)
