@@ -2,7 +2,6 @@
 
 import os
 import re
-import select
 import signal
 import subprocess
 import tempfile
@@ -88,16 +87,15 @@ def run(
         process = subprocess.Popen(
             [os.environ["BRAMA_BIN"], *arguments], env=environment, stdout=output, stderr=output
         )
-        handle = os.pidfd_open(process.pid)
         try:
             while not is_complete and time.monotonic() < deadline:
                 mib = max(mib, peak_mib(process.pid))
-                if select.select([handle], [], [], SAMPLE_SECONDS)[0]:
+                time.sleep(SAMPLE_SECONDS)
+                if os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT):
                     break
                 tail = os.pread(output.fileno(), 4096, max(0, os.fstat(output.fileno()).st_size - 4096))
                 is_complete = bool(until) and until.encode() in tail
         finally:
-            os.close(handle)
             # Not `Popen.kill`, which can collect the process without its figures.
             os.kill(process.pid, signal.SIGKILL)
             _, status, usage = os.wait4(process.pid, 0)
