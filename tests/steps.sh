@@ -88,16 +88,14 @@ ignores="$notes $(clients_but python)" node_step dashboard tests/operations/dash
 ignores='' step waiting site tests/project/site/run
 ignores="$notes $(clients_but)" node_step monitoring tests/operations/monitoring/run
 ignores="$notes $(clients_but)" node_step chart packaging/checks/run chart
-ignores="$pages $(clients_but java)" node_step java clients/java/check test api conformance spring kafka released-tests
+ignores="$pages $(clients_but java)" node_step java clients/java/check test api conformance spring kafka programs
 # The lints and the tests of a client share their folders.
 after=python-lints ignores="$notes $(clients_but python)" \
-  node_step python clients/python/check test released-tests conformance released
-for language in typescript go; do
+  node_step python clients/python/check test programs conformance released
+for language in typescript go elixir; do
   after=$language-lints ignores="$pages $(clients_but $language)" \
-    node_step $language clients/$language/check test released-tests conformance
+    node_step $language clients/$language/check test conformance
 done
-after=elixir-lints ignores="$pages $(clients_but elixir)" \
-  node_step elixir clients/elixir/check test released-tests conformance runtimes
 ignores="$pages $(clients_but go rust)" node_step servers bench/servers/check test
 needs="build-node build-bench" ignores=$for_rust \
   node_step features bench/features/run --quick --circuits 200 --days 1 --past-circuits 2
@@ -133,12 +131,16 @@ timed() { BRAMA_JUDGE_SPEED=yes "$@"; }
 optimized() { env -u BUILD -u BRAMA_BIN -u BRAMA_FAULTS -u BRAMA_BUILT -u TMPDIR "$@"; }
 needs='' long_step rustdoc scripts/lint --doc --features
 needs=build-tests long_step crates-in-full timed in_full tests_with_programs 1 '^(product|programs) '
-needs=build-tool-tests long_step simulations-in-full in_full scripts/run-tests "$cores" '^computing '
+needs=build-tool-tests long_step simulations-in-full in_full scripts/run-tests "$cores" '^(computing|long bench/outages)'
+needs="build-node build-tool-tests" long_step more-scenarios tests_with_programs $((2 * cores)) '^long tests/'
 long_step dashboard-timed timed in_full tests/operations/dashboard/run
 needs='' long_step fuzzing scripts/fuzz
 long_step openapi-random env EXAMPLES=15 tests/api/openapi/run
 long_step whole-comparison tests/released/programs/run --long
 long_step spring-versions clients/java/check spring-versions
+for language in python typescript go elixir java; do
+  long_step $language-released clients/$language/check released-tests
+done
 long_step elixir-runtimes clients/elixir/check runtimes-in-full
 needs="build-node build-old-node" long_step many-procedures tests/operations/procedures/run --rounds 3 {4..21}
 needs=build-services long_step sdk-fleets tests/integrations/sdks/run --fleets
