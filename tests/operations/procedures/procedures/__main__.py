@@ -13,6 +13,7 @@ import traceback
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack
 from functools import partial
+from multiprocessing import get_context
 from pathlib import Path
 
 from .operator import Operator
@@ -59,7 +60,8 @@ def main() -> int:
     parser.add_argument("--rounds", type=int, default=1, help="how often each procedure runs (default: 1)")
     parser.add_argument("seeds", type=int, nargs="*", default=[1, 2, 3], help="default: 1 2 3")
     options = parser.parse_args()
-    with ProcessPoolExecutor(3) as pool:
+    # Only a fork knows the functions of a package's `__main__`.
+    with ProcessPoolExecutor(3, mp_context=get_context("fork")) as pool:
         results = list(pool.map(partial(_play, options.rounds), options.seeds))
     return int(not all(results))
 
