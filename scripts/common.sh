@@ -55,12 +55,11 @@ build_product_tests() {
   record_tests product build --tests "${@/#/--bin=}"
 }
 
-# The tests of the fault suite, the simulation, the benchmarks, the generated code and the last
-# release. `--tests` does not select them.
-tool_tests=(--lib --bin={brama-faults,brama-bench} --test={faults,generated,outages,released_tests,simulation})
+# The tests of the fault suite, the simulation, the benchmarks and the generated code. `--tests` does
+# not select them.
+tool_tests=(--lib --bin={brama-faults,brama-bench} --test={faults,generated,outages,simulation})
 
 build_tool_tests() {
-  unpack_rust_tests
   record_tests tools test --no-run "${tool_tests[@]}"
 }
 

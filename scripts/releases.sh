@@ -79,11 +79,6 @@ unpack_clients() {
   git -C "$project" archive "${RELEASE:-$last_release}" "${@:3}" | tar -x -C "$2" || exit
 }
 
-# `exceptions LANGUAGE`: prints "TEST: REASON" for the tests of the release that need not pass.
-exceptions() {
-  cat "$project/tests/released/$last_release/exceptions/$1.txt" 2> /dev/null || true
-}
-
 # `equals_release PATHSPEC..`: whether these files are today as in the release. The version of Brama
 # may differ, and so may the prose of a page: tests run only its examples.
 equals_release() (
@@ -101,39 +96,14 @@ equals_release() (
   done <<< "$changed"
 )
 
-# `remove_repeated_tests FOLDER TESTS HELPER..`: removes each test file from an unpacked release
-# that equals today's, if all helpers do too. Call it only if today's tests run. TESTS is a pattern
-# for paths, and files that match it are no helpers. Returns 1 if no test file is left.
-remove_repeated_tests() {
-  local file removed=0 left=0
-  equals_release "${@:3}" ":!$2" || return 0
-  while IFS= read -r file; do
-    if equals_release "${file#"$1"/}"; then rm "$file" && ((++removed)); else ((++left)); fi
-  done < <(find "$1" -path "$1/$2")
-  echo "$removed test files of the release equal today's and run once, and $left differ"
-  [ "$left" != 0 ] || [ "$removed" = 0 ]
-}
-
-# Writes the modules that crates/client/tests/released_tests.rs includes.
-unpack_rust_tests() {
-  local folder=$target/tmp/released-tests new=$target/tmp/released-tests.new tests=crates/client/tests/client name
-  rm -rf "$new"
-  if unpack_clients "released Rust tests" "$new" "$tests"; then
-    rm -r "${new:?}/$tests"/{main.rs,*/}
-    # They use today's helpers. So a file that equals one of today's modules has run already.
-    sed -n 's/^mod \(.*\);/\1.rs/p' "$project/$tests/main.rs" | while read -r name; do
-      if equals_release "$tests/$name"; then rm -f "$new/$tests/$name"; fi
-    done
-    for name in $(exceptions rust | sed 's/: .*//; s/,//g'); do
-      if [[ $name == *.rs ]]; then
-        rm -f "$new/$tests/$name"
-      elif [ -e "$new/$tests/${name%%::*}.rs" ]; then
-        sed -i -E "s/^ *(async )?fn ${name##*::}\(/#[cfg(any())] &/" "$new/$tests/${name%%::*}.rs"
-      fi
-    done
+# `released_readme LANGUAGE`: exports README_FOLDER, where a client's tests then find the READMEs of
+# the release. Returns 1 if there is nothing to test: they have today's examples, or no history.
+released_readme() {
+  local readmes="clients/$1/*README.md" folder=$target/tmp/released-readme-$1
+  if equals_release "$readmes"; then
+    echo "the README of the release has today's examples"
+    return 1
   fi
-  mkdir -p "$new"
-  find "$new" -name '*.rs' -printf '%f\n' | sort | sed "s|\(.*\)\.rs|#[path = \"$tests/&\"] mod \1;|" > "$new/modules"
-  # New times of equal files would make Cargo compile them again.
-  diff -rq "$new" "$folder" &> /dev/null || { rm -rf "$folder" && mv "$new" "$folder"; }
+  unpack_clients "clients/$1/check released-readme" "$folder" "$readmes" || return
+  export README_FOLDER=$folder/clients/$1
 }

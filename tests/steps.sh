@@ -119,10 +119,6 @@ after=queues-lints ignores="$pages $(clients_but python go)" node_step queues te
 # These use less than one processor, like the steps that follow `programs`.
 needs=build-node after=programs ignores="$pages $(clients_but)" step light openapi tests/api/openapi/run --phases coverage
 ignores='' step light scripts tests/project/scripts/run
-for language in python typescript go java; do
-  needs=build-node after=programs ignores="${pages/CHANGELOG.md /} $(clients_but $language)" \
-    step light $language-comparison tests/released/programs/run $language
-done
 
 long_step() { needs="${needs-build-node}" step long "$@"; }
 in_full() { BRAMA_SIZE=full BRAMA_TEST_TIMEOUT=1h "$@"; }
@@ -136,11 +132,7 @@ needs="build-node build-tool-tests" long_step more-scenarios tests_with_programs
 long_step dashboard-timed timed in_full tests/operations/dashboard/run
 needs='' long_step fuzzing scripts/fuzz
 long_step openapi-random env EXAMPLES=15 tests/api/openapi/run
-long_step whole-comparison tests/released/programs/run --long
 long_step spring-versions clients/java/check spring-versions
-for language in python typescript go elixir java; do
-  long_step $language-released clients/$language/check released-tests
-done
 long_step elixir-runtimes clients/elixir/check runtimes-in-full
 needs="build-node build-old-node" long_step many-procedures tests/operations/procedures/run --rounds 3 {4..21}
 needs=build-services long_step sdk-fleets tests/integrations/sdks/run --fleets

@@ -36,11 +36,11 @@ jobs:
           - { job: tools, steps: scenarios simulations doc-examples tool-lints features }
           - { job: upgrade, steps: upgrade procedures outage-upgrade }
           - { job: interfaces, steps: manual grpc openapi dashboard site monitoring chart }
-          - { job: python, steps: python-lints python smallest-client python-comparison python-sdks sdks-page }
-          - { job: typescript, steps: typescript-lints typescript typescript-comparison typescript-sdks }
-          - { job: go, steps: go-lints go servers-lints servers go-comparison go-sdks }
+          - { job: python, steps: python-lints python smallest-client python-sdks sdks-page }
+          - { job: typescript, steps: typescript-lints typescript typescript-sdks }
+          - { job: go, steps: go-lints go servers-lints servers go-sdks }
           - { job: elixir, steps: elixir-lints elixir elixir-sdks }
-          - { job: java, steps: java java-comparison java-sdks }
+          - { job: java, steps: java java-sdks }
           - { job: recipes, steps: proxy queues-lints queues }
           - { job: rust, steps: rust rust-sdks six-languages defaults }
           - { job: project, steps: dependencies packaging-lints scripts }

@@ -39,7 +39,8 @@ func TestTheReadmeWorksAfterAnInstallation(t *testing.T) {
 	config, err := startNode()
 	must(t, err)
 	folder := t.TempDir()
-	readme, err := os.ReadFile("README.md")
+	// `check released-readme` names the folder of the last release.
+	readme, err := os.ReadFile(filepath.Join(os.Getenv("README_FOLDER"), "README.md"))
 	must(t, err)
 	blocks := func(language string) (texts []string) {
 		for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllSubmatch(readme, -1) {

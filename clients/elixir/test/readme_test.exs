@@ -85,8 +85,11 @@ defmodule Brama.ReadmeTest do
     assert handler.headers(%{status | retry_after: 2_001}) == [{"retry-after", "3"}]
   end
 
-  defp examples,
-    do: for([_, code] <- Regex.scan(~r/```elixir\n(.*?)```/s, File.read!("README.md")), do: code)
+  # `check released-readme` names the folder of the last release.
+  defp examples do
+    readme = File.read!(Path.join(System.get_env("README_FOLDER", "."), "README.md"))
+    for [_, code] <- Regex.scan(~r/```elixir\n(.*?)```/s, readme), do: code
+  end
 
   # A copy, so that it has changes that are not committed.
   defp repository do

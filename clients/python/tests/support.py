@@ -1,5 +1,6 @@
 """What several files of tests use."""
 
+import os
 import re
 import subprocess
 import sys
@@ -10,7 +11,8 @@ import pytest
 from brama import Circuit, Rejected
 from conformance.expect import until
 
-_README = (Path(__file__).parent.parent / "README.md").read_text("utf-8")
+# `check released-readme` names the folder of the last release.
+_README = Path(os.environ.get("README_FOLDER", Path(__file__).parents[1]), "README.md").read_text("utf-8")
 README_EXAMPLES: list[str] = re.findall(r"```python\n(.*?)```", _README, re.DOTALL)
 
 

@@ -1,8 +1,6 @@
 /** The errors of databases, in the shapes of their drivers. tests/integrations/sdks has real servers. */
 
 import assert from "node:assert/strict";
-import { readFileSync } from "node:fs";
-import { join } from "node:path";
 import { test } from "node:test";
 import { compileFunction } from "node:vm";
 
@@ -12,6 +10,7 @@ import type { Facts } from "../src/base/wire.js";
 import { type Circuit, Client } from "../src/index.js";
 import { findFacts } from "../src/outcome/facts.js";
 import { describeError } from "../src/outcome/failure.js";
+import { readme } from "./support.js";
 
 class MongoError extends Error {}
 class MongoServerError extends MongoError {}
@@ -139,8 +138,7 @@ test("the reason has the refusal of Redis without the command's values", () => {
 });
 
 test("the README's transaction rolls back, also after the circuit has opened", async () => {
-  const readme = readFileSync(join(__dirname, "../../README.md"), "utf8");
-  const [code = ""] = /const database = .*?(?=```)/s.exec(readme) ?? [];
+  const [code = ""] = /const database = .*?(?=```)/s.exec(readme()) ?? [];
   const recipe = compileFunction(`${code} return { database, transaction };`, ["client"]) as (
     client: Client,
   ) => {

@@ -8,11 +8,10 @@ import { before, test } from "node:test";
 import { promisify } from "node:util";
 
 import { VERSION } from "../src/session/cluster.js";
-import { Cluster, temporaryFolder } from "./support.js";
+import { Cluster, readme, temporaryFolder } from "./support.js";
 
 const source = join(__dirname, "../..");
-const readme = readFileSync(join(source, "README.md"), "utf8");
-const examples = Array.from(readme.matchAll(/```js\n(.*?)```/gs), ([, code = ""]) => code);
+const examples = Array.from(readme().matchAll(/```js\n(.*?)```/gs), ([, code = ""]) => code);
 const folder = temporaryFolder();
 let cluster: Cluster;
 

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
-import { createReadStream, readFileSync } from "node:fs";
+import { createReadStream } from "node:fs";
 import { createServer } from "node:http";
 import { createRequire } from "node:module";
 import { join } from "node:path";
@@ -24,7 +24,7 @@ import {
   isolate,
 } from "../src/index.js";
 import { withoutStalls } from "./fake-time.js";
-import { Cluster, listen, temporaryFolder } from "./support.js";
+import { Cluster, listen, readme, temporaryFolder } from "./support.js";
 
 const CHAT = { model: "model", messages: [] };
 const server = createServer(({ url = "" }, response) => {
@@ -138,8 +138,7 @@ test("a 403 with Retry-After is throttled, only for an adaptive circuit without 
 
 test("the README's recipe sees how a stream ends", async (t) => {
   t.after(isolate());
-  const readme = readFileSync(join(__dirname, "../../README.md"), "utf8");
-  const [code = ""] = /async function\* chat.*?(?=```)/s.exec(readme) ?? [];
+  const [code = ""] = /async function\* chat.*?(?=```)/s.exec(readme()) ?? [];
   const recipe = compileFunction(`${code} return { model, ask };`, ["CircuitBreaker"]) as (type: unknown) => {
     model: CircuitBreaker<unknown[], AsyncGenerator>;
     ask: (openai: OpenAI, request: object) => Promise<AsyncGenerator>;

@@ -24,6 +24,11 @@ export const PATIENCE = 40_000;
 /** With these settings, a busy machine does not make a client decide offline. */
 export const PATIENT = { timeout: PATIENCE, acquireTimeout: PATIENCE, unreachableAfter: 2 * PATIENCE };
 
+/** `check released-readme` names the folder of the last release. */
+export function readme(): string {
+  return readFileSync(join(process.env.README_FOLDER ?? join(__dirname, "../.."), "README.md"), "utf8");
+}
+
 const program = process.env.BRAMA_BIN ?? "brama";
 for (const name of Object.keys(process.env)) {
   if (name.startsWith("BRAMA_")) Reflect.deleteProperty(process.env, name);

@@ -1,4 +1,4 @@
-"""scripts/release, and which tests of a release run."""
+"""scripts/release, and when the README of a release is tested."""
 
 import re
 from pathlib import Path
@@ -32,7 +32,6 @@ def test_a_release_is_frozen_or_leaves_the_tree_clean(tmp_path: Path) -> None:
     checkout.write("CHANGELOG.md", "# Changelog\n\n## 77.0.0, unreleased\n")
     checkout.write("crates/core/src/feature_level.rs", "    pub const LAST: Self = Self(77);\n")
     checkout.write("tests/released/next/commands.txt", "$ brama new\n")
-    checkout.write("tests/released/next/exceptions/go.txt", "TestA: uses internals\nTestB: was wrong\n")
     # Recording needs minutes of building. The test of the last transcript runs the same code.
     recorder = 'cp "$BRAMA_RECORDED_RELEASE"/transcript.txt "$BRAMA_RECORDED_RELEASE".txt; [ ! -e ~/broken ]'
     checkout.write("scripts/run-tests", f"#!/bin/sh\n{recorder}\n")
@@ -64,32 +63,28 @@ def test_a_release_is_frozen_or_leaves_the_tree_clean(tmp_path: Path) -> None:
     assert re.search(r"## 77.0.0, \d{4}-", checkout.run("git show v77.0.0:CHANGELOG.md"))
     assert "## 78.0.0, unreleased\n\n## 77.0.0, 2" in checkout.read("CHANGELOG.md")
     assert checkout.read(f"tests/released/{commit}/transcript.txt").endswith("$ brama new\n")
-    assert checkout.read(f"tests/released/{commit}/exceptions/go.txt") == "TestA: uses internals\n"
     checkout.run("cmp ../data.tar.zst tests/released/format-77.tar.zst && [ ! -e tests/released/next ]")
     assert checkout.run("ls tests/released/*/transcript.txt").count("transcript") == 1
 
 
 @pytest.mark.parametrize(
-    ("change", "left"),
+    ("change", "is_tested"),
     [
-        ("true", ""),
-        ("touch c/test_new", ""),
-        ("sed -i s/1.0.0/1.1.0/ Cargo.toml c/README.md", ""),
-        ("echo prose >> c/README.md", ""),
-        ("echo more >> c/test_a", "test_a"),
-        ("git mv c/test_b c/test_c", "test_b"),
-        ("echo more >> c/helper", "test_a test_b"),
-        ("touch c/new_helper", "test_a test_b"),
-        ("sed -i s/install/remove/ c/README.md", "test_a test_b"),
+        ("true", False),
+        ("touch clients/c/code", False),
+        ("sed -i s/1.0.0/1.1.0/ Cargo.toml clients/c/README.md", False),
+        ("echo prose >> clients/c/README.md", False),
+        ("sed -i s/install/remove/ clients/c/README.md", True),
+        ("sed -i s/install/remove/ clients/c/module/README.md", True),
     ],
 )
-def test_a_released_test_runs_if_it_or_a_helper_differs(tmp_path: Path, change: str, left: str) -> None:
+def test_a_released_readme_runs_if_its_examples_differ(tmp_path: Path, change: str, is_tested: bool) -> None:
     checkout = Checkout(tmp_path)
     checkout.write("Cargo.toml", 'version = "1.0.0"\n')
-    checkout.write("c/README.md", "# Use\n\n```sh\ninstall 1.0.0\n```\n")
-    checkout.run("touch c/{helper,test_a,test_b}")
+    readme = "# Use\n\n```sh\ninstall 1.0.0\n```\n"
+    for folder in ("clients/c", "clients/c/module"):
+        checkout.write(f"{folder}/README.md", readme)
     checkout.variables["RELEASE"] = checkout.commit()
     checkout.run(change)
-    remove = "unpack_clients c ~/old c; remove_repeated_tests ~/old 'c/test_*' c"
-    checkout.run(f". scripts/common.sh; {remove}", 0 if left else 1)
-    assert sorted(file.name for file in tmp_path.glob("old/c/test_*")) == left.split()
+    command = '. scripts/common.sh; released_readme c && cat "$README_FOLDER"/{,module/}README.md'
+    assert (checkout.run(command, 0 if is_tested else 1) == 2 * readme) == is_tested

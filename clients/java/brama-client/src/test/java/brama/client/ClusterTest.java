@@ -114,7 +114,9 @@ final class ClusterTest {
 
   @Test
   void theExamplesOfTheReadmeRunAndReportAtTheExit(@TempDir Path folder) throws Exception {
-    String readme = Files.readString(Path.of("../README.md"));
+    // `check released-readme` names the folder of the last release.
+    String pages = System.getenv().getOrDefault("README_FOLDER", "..");
+    String readme = Files.readString(Path.of(pages, "README.md"));
     List<String> examples =
         Pattern.compile("(?s)```java\n(.*?)```")
             .matcher(readme)

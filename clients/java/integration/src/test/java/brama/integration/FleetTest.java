@@ -77,7 +77,9 @@ class FleetTest {
 
   /** Returns the first example of the starter's README, with the address of this cluster. */
   private static Stream<String> readme() throws Exception {
-    String text = Files.readString(Path.of("../../brama-spring-boot-starter/README.md"));
+    // `check released-readme` names the folder of the last release.
+    String pages = System.getenv().getOrDefault("README_FOLDER", "../..");
+    String text = Files.readString(Path.of(pages, "brama-spring-boot-starter/README.md"));
     return text.split("```properties\n")[1]
         .split("```")[0]
         .lines()
