@@ -6,7 +6,7 @@
 name: brama
 
 x-container: &container
-  image: ${BRAMA_IMAGE:-brama:0.14.0}
+  image: ${BRAMA_IMAGE:-brama:0.15.0}
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

@@ -4,7 +4,7 @@ defmodule Brama.MixProject do
   def project do
     [
       app: :brama,
-      version: "0.14.0",
+      version: "0.15.0",
       description: "Circuit breakers that a fleet shares",
       elixir: "~> 1.15",
       elixirc_paths: paths(Mix.env()),

@@ -21,4 +21,4 @@ package brama
 // Runtime.applying, watcher.mu, Gate.mu, and then those that guard one list or queue.
 
 // Version is the version of this client.
-const Version = "0.14.0"
+const Version = "0.15.0"

@@ -4,7 +4,7 @@
 
   <groupId>brama</groupId>
   <artifactId>brama-parent</artifactId>
-  <version>0.14.0</version>
+  <version>0.15.0</version>
   <packaging>pom</packaging>
   <name>Brama for Java</name>
   <description>A circuit breaker that all processes of a service share.</description>

@@ -5,7 +5,7 @@
   <parent>
     <groupId>brama</groupId>
     <artifactId>brama-parent</artifactId>
-    <version>0.14.0</version>
+    <version>0.15.0</version>
   </parent>
   <artifactId>brama-spring-boot-starter</artifactId>
   <name>Brama for Spring Boot</name>

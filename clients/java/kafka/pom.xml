@@ -5,7 +5,7 @@
   <parent>
     <groupId>brama</groupId>
     <artifactId>brama-parent</artifactId>
-    <version>0.14.0</version>
+    <version>0.15.0</version>
   </parent>
   <artifactId>brama-kafka-tests</artifactId>
   <name>Tests of consumers of Spring Kafka</name>

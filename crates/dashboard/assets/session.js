@@ -13,7 +13,7 @@ import { ROOT } from "./urls.js";
  */
 
 const PATH = `/ui/session?${new URLSearchParams({ path: ROOT })}`;
-/** The id of a session whose node states none: it has no cluster yet, or is of 0.13.0. */
+/** The id of a session whose node states none, because it has no cluster yet. */
 export const UNNAMED = "unnamed";
 /** Longer than any session. */
 const MARK_SECONDS = 24 * 3600;

@@ -6,7 +6,7 @@
   <parent>
     <groupId>brama</groupId>
     <artifactId>brama-parent</artifactId>
-    <version>0.14.0</version>
+    <version>0.15.0</version>
     <relativePath>../../../clients/java</relativePath>
   </parent>
   <artifactId>brama-example-checkout</artifactId>
@@ -27,7 +27,7 @@
     <dependency>
       <groupId>brama</groupId>
       <artifactId>brama-spring-boot-starter</artifactId>
-      <version>0.14.0</version>
+      <version>0.15.0</version>
     </dependency>
     <dependency>
       <groupId>io.github.resilience4j</groupId>

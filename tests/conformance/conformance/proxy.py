@@ -18,9 +18,7 @@ from . import limits
 from .expect import Json
 from .ports import HOST, reserve
 
-Mode = Literal[
-    "pass", "hold", "drop", "down", "freeze", "no_streams", "no_permits", "hints", "no_interval", "no_notes"
-]
+Mode = Literal["pass", "hold", "drop", "down", "freeze", "no_streams", "no_permits", "hints", "no_interval"]
 _HINTS = b"HTTP/1.1 103 Early Hints\r\nLink: </a.css>; rel=preload\r\n\r\n"
 _LARGE_HEADER = b"\r\nX-Padding: " + 40_000 * b"x" + b"\r\n"
 
@@ -144,8 +142,6 @@ class Proxy:
         if self._mode == "no_interval":
             # The spaces keep the length of the body.
             return reply.replace(b'"every_ms":1000', b'"every_ms":   0')
-        if self._mode == "no_notes":
-            return reply.replace(b'"policy_notes"', b'"other_fields"')
         return reply
 
     def _requests(self, reader: BufferedReader, client: socket.socket) -> Iterator[bytes]:

@@ -57,8 +57,8 @@ fn assert_stays(loaded: &Loaded) {
 }
 
 fn seeds() -> Vec<Vec<u8>> {
-    let complete = &project_file("tests/released/a02aef6d/configuration.toml");
-    let joining = &project_file("tests/released/a02aef6d/joining.toml");
+    let complete = &project_file("tests/released/1ce51979/configuration.toml");
+    let joining = &project_file("tests/released/1ce51979/joining.toml");
     let small = "[node]\nid = 1\ndata_dir = \"d\"\n[cluster]\nmembers = [{ id = 1, peer = \"a:1\" }]\n";
     let variables = "BRAMA_NODE__ID=1\nBRAMA_NODE__DATA_DIR=d\nBRAMA_CLUSTER__MEMBERS=1=a:1,2=b:1\n\
         BRAMA_RAFT__HEARTBEAT_INTERVAL=150ms\nBRAMA_DEFAULTS__BACKOFF_FACTOR=1.5\nBRAMA_LOG__FORMAT=json\n";

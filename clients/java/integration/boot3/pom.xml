@@ -5,7 +5,7 @@
   <parent>
     <groupId>brama</groupId>
     <artifactId>brama-integration</artifactId>
-    <version>0.14.0</version>
+    <version>0.15.0</version>
   </parent>
   <artifactId>brama-integration-boot3</artifactId>
 </project>

@@ -14,7 +14,7 @@ from urllib.parse import urlsplit
 
 from ._errors import ConfigError
 
-VERSION = "0.14.0"
+VERSION = "0.15.0"
 File = str | os.PathLike[str]
 OnUnreachable = Literal["local", "allow", "reject"]
 Reasons = Literal["text", "type"]

@@ -11,7 +11,7 @@ import type { Connection } from "../transport/connection.js";
 import { Pool } from "../transport/pool.js";
 import { type Context, randomId } from "./context.js";
 
-export const VERSION = "0.14.0";
+export const VERSION = "0.15.0";
 /** From this `spread_ms` on, "Fleets of thousands" in docs/internals/protocol.md applies. */
 const CROWDED_SPREAD = 100;
 

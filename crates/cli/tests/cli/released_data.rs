@@ -12,6 +12,7 @@ mod format_10;
 mod format_11;
 mod format_12;
 mod format_13;
+mod format_14;
 mod format_7;
 mod format_8;
 mod format_9;
@@ -68,6 +69,7 @@ archives! {
     a_cluster_continues_with_the_data_of_0_11_0: "format-11.tar.zst",
     a_cluster_continues_with_the_data_of_0_12_0: "format-12.tar.zst",
     a_cluster_continues_with_the_data_of_0_13_0: "format-13.tar.zst",
+    a_cluster_continues_with_the_data_of_0_14_0: "format-14.tar.zst",
 }
 
 #[test]

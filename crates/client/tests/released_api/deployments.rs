@@ -19,6 +19,8 @@ fn options_and_settings() {
         .reasons(Reasons::Text)
         .reasons(Reasons::Type)
         .on_connectivity(|_is_connected: bool| {});
+    let _: fn(&Circuit) -> Circuit = Circuit::keep_policy;
+    let _: fn(&blocking::Circuit) -> blocking::Circuit = blocking::Circuit::keep_policy;
     let adaptive = Policy {
         adaptive: Some(true),
         ..Policy::default()

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use brama_client::{Circuit, Client, Failure, HttpStatus, OwnedPermit, blocking};
+use brama_client::{CallOutcome, Circuit, Client, Failure, HttpStatus, OwnedPermit, blocking};
 
 #[tokio::test]
 async fn readiness() {
@@ -13,6 +13,7 @@ async fn readiness() {
         .circuit("a");
     let left: Duration = circuit.ready_in();
     assert!(left.is_zero() && circuit.wait_ready(Duration::from_secs(1)).await);
+    assert!(!circuit.is_refused());
     let _: fn(&blocking::Circuit) -> Duration = blocking::Circuit::ready_in;
     let _: fn(&blocking::Circuit, Duration) -> bool = blocking::Circuit::wait_ready;
 }
@@ -38,4 +39,8 @@ async fn forwarded_calls() {
     };
     assert_eq!(of("ValidationException"), None);
     permit.failed(of("ThrottlingException").unwrap());
+
+    let permit = circuit.try_acquire_owned().await.unwrap();
+    let outcome = permit.responded(http::StatusCode::OK, &http::HeaderMap::new(), &[]);
+    assert_eq!(outcome, CallOutcome::Success);
 }

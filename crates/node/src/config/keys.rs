@@ -89,8 +89,7 @@ const AFTER_POLICY: &[(&str, Kind)] = &[
 pub(super) const PREFIX: &str = "BRAMA_";
 
 pub(super) const TRUSTED_NETWORK_KEY: &str = "node.trusted_network";
-/// A second variable of that key. A node of 0.13.0 ignores it, but exits on the key and on its
-/// usual variable. So only this one can be set before an upgrade, and stay during a rollback.
+/// A second, shorter variable of that key.
 pub(super) const TRUSTED_NETWORK_VARIABLE: &str = "BRAMA_TRUSTED_NETWORK";
 
 /// Variables with this prefix that are not settings of a node. Clients and commands use them.

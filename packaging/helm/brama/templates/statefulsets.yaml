@@ -113,7 +113,6 @@ spec:
             {{- end }}
             {{- end }}
             {{- else }}
-            # Not in the file: a pod of 0.13.0 that restarts before it is updated exits on the key.
             - name: BRAMA_TRUSTED_NETWORK
               value: "true"
             {{- end }}

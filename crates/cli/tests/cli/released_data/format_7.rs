@@ -66,6 +66,10 @@ impl Cluster {
         if self.format() >= 10 {
             self.check_runs_and_rollouts(RESTORED);
         }
+        if self.format() >= 14 {
+            self.check_class_rules(RESTORED);
+            self.check_owners(RESTORED);
+        }
         self.stop();
     }
 

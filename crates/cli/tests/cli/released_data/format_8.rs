@@ -60,12 +60,13 @@ pub(super) fn check_on_slow_clocks(archive: &str) {
 }
 
 impl Cluster {
-    /// Whether the circuit with this name has a shedding, suspension or ramp that can end soon.
+    /// Whether the circuit with this name has a shedding, suspension, ramp or incident that can end
+    /// soon.
     pub(crate) fn changes_by_itself(&self, name: &Value) -> bool {
         let scope = name["scope"].as_str().unwrap_or_default();
         self.format() >= 8
             && !self.is_slow
-            && ["fleet-", "quota-", "revoked-", "calming-"]
+            && ["fleet-", "quota-", "revoked-", "calming-", "key-"]
                 .iter()
                 .any(|kind| scope.starts_with(kind))
     }

@@ -57,6 +57,10 @@ impl Cluster {
         if self.format() >= 11 {
             self.check_offline_probes(3);
         }
+        if self.format() >= 14 {
+            self.check_class_rules(3);
+            self.check_owners(3);
+        }
         self.check_equal_hashes();
         self.stop();
         if self.format() >= 7 {
@@ -74,6 +78,9 @@ impl Cluster {
         self.compare_history(node);
         if self.format() >= 7 {
             self.compare_monitoring(node);
+        }
+        if self.format() >= 14 {
+            self.compare_replies(node, "tenths");
         }
     }
 

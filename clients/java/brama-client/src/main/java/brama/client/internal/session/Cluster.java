@@ -22,7 +22,7 @@ import org.jspecify.annotations.Nullable;
 
 /** Makes the requests of the protocol, and hands their answers to the gates. */
 public final class Cluster {
-  public static final String VERSION = "0.14.0";
+  public static final String VERSION = "0.15.0";
 
   /** From this {@code spread_ms} on, "Fleets of thousands" in protocol.md applies. */
   private static final long CROWDED = 100 * MILLI;
