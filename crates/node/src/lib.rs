@@ -7,9 +7,10 @@
 
 // What all parts use.
 mod background;
-pub mod config;
 mod errors;
 pub mod system_clock;
+
+pub mod config;
 
 // The client port: certificates and tokens, the rights of callers, and connections.
 pub mod security;

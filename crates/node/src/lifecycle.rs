@@ -50,7 +50,6 @@ use crate::security::{Security, SecurityError};
 use crate::server::connection_limit::ConnectionLimit;
 use crate::server::request_stats::RequestStats;
 use crate::server::{self, GrpcService, Services, accept};
-use crate::system_clock::SystemClock;
 use crate::tasks::backups::Schedule;
 use crate::tasks::controller::Control;
 use crate::tasks::departures::Departures;
@@ -203,7 +202,7 @@ impl Node {
         let stats = Arc::new(RequestStats::new(&DESCRIPTORS)?);
         let options = Options {
             found_backups: backup::found_without_data(&config).await,
-            ..replica_options(&config, Arc::new(SystemClock::new()), &security)
+            ..replica_options(&config, Arc::new(config.clock.clone()), &security)
         };
         let replica = AbortOnDropHandle::new(consensus.spawn(Replica::start(options))).await;
         let replica = replica.map_err(|panic| brama_raft::StartError::Consensus(panic.to_string()))??;

@@ -3,14 +3,17 @@
 //! `brama_raft` derives cluster time from them: the monotonic clock measures durations. The wall
 //! clock only corrects cluster time slowly, and restores it after an outage of the whole cluster.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use brama_raft::TimeSource;
 
 /// `CLOCK_MONOTONIC` and the wall clock.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct SystemClock {
     start: Instant,
+    skipped_ms: Arc<AtomicU64>,
 }
 
 impl SystemClock {
@@ -18,7 +21,13 @@ impl SystemClock {
     pub fn new() -> Self {
         Self {
             start: Instant::now(),
+            skipped_ms: Arc::default(),
         }
+    }
+
+    /// Advances the monotonic time of this clock and its clones, so that a test need not wait.
+    pub fn skip_ms(&self, ms: u64) {
+        self.skipped_ms.fetch_add(ms, Ordering::Relaxed);
     }
 }
 
@@ -30,7 +39,7 @@ impl Default for SystemClock {
 
 impl TimeSource for SystemClock {
     fn monotonic(&self) -> Duration {
-        self.start.elapsed()
+        self.start.elapsed() + Duration::from_millis(self.skipped_ms.load(Ordering::Relaxed))
     }
 
     fn wall(&self) -> Duration {

@@ -77,6 +77,8 @@ pub struct Config {
     pub webhooks: WebhooksConfig,
     /// The numbers of the controller. No key sets them: tests change them to lengthen its timers.
     pub tuning: Tuning,
+    /// The source of cluster time. No key sets it: tests use it to skip time.
+    pub clock: crate::system_clock::SystemClock,
     /// Whether the node serves only the owner of its data directory. It then accepts no other
     /// token, and has no contact with other nodes. No key sets it, but `brama try-backup`.
     pub is_private: bool,

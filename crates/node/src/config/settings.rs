@@ -49,6 +49,7 @@ fn value(config: &Config, key: &str) -> Option<String> {
         history,
         webhooks,
         tuning: _,
+        clock: _,
         is_private: _,
     } = config;
     let file = |path: fn(&SecurityConfig) -> &PathBuf| Some(path(security.as_ref()?).display().to_string());

@@ -175,8 +175,7 @@ async fn each_change_of_a_layer_is_in_the_audit_and_only_manual_values_are_clear
     cluster.stop().await;
 }
 
-/// It waits for about a minute.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn the_policy_of_the_running_processes_returns_when_a_job_has_ended() {
     let cluster = TestCluster::three(&[]).await;
     let sync = async |node, circuit: Value| {
@@ -192,13 +191,12 @@ async fn the_policy_of_the_running_processes_returns_when_a_job_has_ended() {
         assert!(began.elapsed().as_secs() < 120);
         // This node has not seen the registration.
         sync(2, json!({"name": {"identifier": "pay"}})).await;
-        tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+        cluster.skip_a_second().await;
     }
     cluster.stop().await;
 }
 
-/// It waits for about 80 seconds.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn a_frequent_job_loses_its_policy_and_does_not_get_it_back() {
     let cluster = TestCluster::start().await;
     let register = json!({"policy": {"max_attempts": 50}, "follow": true, "process_age_ms": HOUR_MS});
@@ -212,7 +210,7 @@ async fn a_frequent_job_loses_its_policy_and_does_not_get_it_back() {
         if max_attempts(&cluster).await == 50 && notes != json!([]) {
             break notes;
         }
-        tokio::time::sleep(std::time::Duration::from_secs(2)).await;
+        cluster.skip_a_second().await;
     };
     assert!(began.elapsed().as_secs() >= 60);
     assert_eq!(notes[0]["kind"], "newer_process");

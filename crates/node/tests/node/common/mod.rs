@@ -88,6 +88,17 @@ impl TestCluster {
         Self { cluster, channels }
     }
 
+    /// Advances the clocks of all nodes by a second, and lets their timers fire. A longer step
+    /// would look like a stalled cluster. The test must have a runtime with one thread.
+    pub async fn skip_a_second(&self) {
+        for i in 0..self.channels.len() {
+            self.config(i).clock.skip_ms(1000);
+        }
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(1)).await;
+        tokio::time::resume();
+    }
+
     /// Stops a node, and gives it the time to release its files on a busy machine.
     pub async fn stop_node(&mut self, i: usize) {
         self.node(i).stop(TIMEOUT / 2).await;
