@@ -8,6 +8,9 @@ target=${CARGO_TARGET_DIR:-target}
 # What all clones share: tools, the nodes of releases, and the results of steps.
 cache=${XDG_CACHE_HOME:-${HOME:-$target}/.cache}/brama
 PATH=$PATH:/usr/sbin
+# The tests start Python a thousand times, so each module is compiled once, outside the source tree.
+export PYTHONPYCACHEPREFIX=$target/bytecode
+unset PYTHONDONTWRITEBYTECODE
 source scripts/install.sh
 source scripts/releases.sh
 
@@ -30,14 +33,20 @@ digest() {
 # `debug_cargo COMMAND ARGUMENT..`: Cargo for the debug build that all scripts share.
 #
 # It selects the whole workspace, and callers select at least one test. With another selection,
-# dependencies get other features and are compiled again. Clippy compiles our own crates, so that
-# lints need no second pass over all code. Failpoints do nothing unless FAILPOINTS is set.
-# It leaves out jemalloc. The other default features stay on, because other members need them.
+# dependencies get other features and are compiled again. Failpoints do nothing unless FAILPOINTS is
+# set. It leaves out jemalloc. The other default features stay on, because other members need them.
 debug_cargo() {
-  local wrapper=
+  local wrapper='' profile=${BRAMA_PROFILE:-test}
+  [ "$profile" != test ] || { mkdir -p "$target" && : > "$target/test-profile"; }
   if clippy-driver --version > /dev/null 2>&1; then wrapper=$project/scripts/rustc; fi
-  RUSTC_WORKSPACE_WRAPPER=$wrapper cargo "$1" --workspace --locked \
+  RUSTC_WORKSPACE_WRAPPER=$wrapper cargo "$1" --profile "$profile" --workspace --locked \
     --no-default-features --features brama-cli/failpoints "${@:2}"
+}
+
+# Selects the profile `dev`, which builds sooner and runs slower than `test`. Once a checkout has a
+# build with `test`, it keeps that profile, so that no edit is compiled twice.
+prefer_quick_build() {
+  [ -e "$target/test-profile" ] || export BRAMA_PROFILE=${BRAMA_PROFILE:-dev}
 }
 
 # `build_programs NAME..`: builds them in $target/debug, unless BRAMA_BUILT says that scripts/test
@@ -55,8 +64,8 @@ build_product_tests() {
   record_tests product build --tests "${@/#/--bin=}"
 }
 
-# The tests of the fault suite, the simulation, the benchmarks and the generated code. `--tests` does
-# not select them.
+# The tests of the fault suite, the simulation, the benchmarks and the generated code. `--tests`
+# does not select them.
 tool_tests=(--lib --bin={brama-faults,brama-bench} --test={faults,generated,outages,simulation})
 
 build_tool_tests() {

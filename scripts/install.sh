@@ -22,11 +22,13 @@ is_installed() {
 # ones, unless BRAMA_INSTALL is `no`.
 have() {
   local package missing=()
+  # While another step installs packages, a program can be there without its libraries.
+  [ ! -r /var/lib/apt ] || flock --shared /var/lib/apt true
   for package in "$@"; do is_installed "$package" || missing+=("$package"); done
   [ ${#missing[@]} != 0 ] || return 0
   [ "${BRAMA_INSTALL:-}" != no ] && [ "$(id -u)" = 0 ] && is_installed apt-get || return 1
   echo "installing ${missing[*]} (apt-get install) ..."
-  # The lanes of scripts/test install at the same time, and apt-get does not wait.
+  # The steps of scripts/test install at the same time, and apt-get does not wait.
   flock /var/lib/apt apt-get update -qq > /dev/null &&
     DEBIAN_FRONTEND=noninteractive flock /var/lib/apt apt-get install -y -qq "${missing[@]}" > /dev/null
 }
@@ -61,7 +63,8 @@ python_environment() {
 
 fill_from_pypi() {
   local pip=("$tool/bin/pip" --disable-pip-version-check)
-  python3 -m venv "$tool" >&2 && "${pip[@]}" install --quiet -r "$1" >&2 && "${pip[@]}" freeze
+  # The bytecode that pip would write is not read with PYTHONPYCACHEPREFIX.
+  python3 -m venv "$tool" >&2 && "${pip[@]}" install --quiet --no-compile -r "$1" >&2 && "${pip[@]}" freeze
 }
 
 # `conda_environment PACKAGE..`: sets `tool` to an environment with these packages from conda-forge.

@@ -45,7 +45,7 @@ binary_of() {
 # BUILD is `debug` or a profile. The profiles are those of this checkout, so only the code differs.
 build_commit() {
   local kept=$target/released
-  local source=$kept/$1/source flags=(--profile "${2/debug/dev}")
+  local source=$kept/$1/source flags=(--profile "${2/debug/test}")
   commit_binary=$(binary_of "$1" "$2")
   [ ! -x "$commit_binary" ] || return 0
   echo "building ${1:0:7} ($2) ..."
@@ -58,8 +58,8 @@ build_commit() {
   if [ "$2" = debug ]; then
     # The selection of the current build, so that both use the same compiled dependencies.
     flags+=(--test start --no-default-features)
-    # Only today's simulations need these optimized.
-    flags+=(--config=profile.dev.package.brama-{control,core,fleet}.opt-level=0)
+    # Few tests run this node, so optimizing our own crates would take longer than it saves.
+    flags+=(--config=profile.test.package.brama-{control,core,fleet,history,node,proto,raft}.opt-level=0)
   fi
   # The wrapper gives the old crates other file names than the current ones, even with one version.
   (cd "$source" && CARGO_BUILD_BUILD_DIR=$target RUSTC_WORKSPACE_WRAPPER=/usr/bin/env \

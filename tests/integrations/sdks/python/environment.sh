@@ -1,10 +1,8 @@
 # Installs the libraries, and sets `python` to a command that has them and the client.
 source scripts/common.sh
-PIP_COMPILE=false python_environment tests/integrations/sdks/python/requirements.txt
+python_environment tests/integrations/sdks/python/requirements.txt
 python=$tool/bin/python
 export PYTHONPATH=$PWD/clients/python/src:$PWD/tests/conformance:$PWD/tests/integrations/sdks:$PWD/tests/integrations/sdks/python
-export PYTHONPYCACHEPREFIX=$target/sdks-python
-unset PYTHONDONTWRITEBYTECODE
 
 # No library may find the accounts or the proxies of this machine.
 unset "${!AWS_@}" "${!OPENAI_@}" "${!ANTHROPIC_@}" "${!CELERY_@}"
