@@ -6,7 +6,7 @@
 # in that version, and further tools change nothing.
 
 # These differ between clones, terminals and logins.
-irrelevant_variables='_|(OLD)?PWD|SHLVL|TMPDIR|CARGO_TARGET_DIR|COLUMNS|LINES|WINDOWID|GPG_TTY|(COLORTERM|TERM|TMUX|SSH_|SUDO_|XDG_SESSION_)\w*'
+irrelevant_variables='_|(OLD)?PWD|SHLVL|TMPDIR|CARGO_TARGET_DIR|PYTHONPYCACHEPREFIX|COLUMNS|LINES|WINDOWID|GPG_TTY|(COLORTERM|TERM|TMUX|SSH_|SUDO_|XDG_SESSION_)\w*'
 
 # `note_inputs FOLDER`: notes the inputs at the start of a run. Without git, nothing is reused.
 note_inputs() {

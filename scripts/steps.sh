@@ -1,24 +1,28 @@
-# Selects and runs the steps of scripts/test. For `source`, after scripts/common.sh and without
-# `set -e`: a step runs although an earlier one has failed.
+# Declares, runs and reports the steps of scripts/test. For `source`, after scripts/common.sh and
+# without `set -e`: a step runs although an earlier one has failed.
 
+source scripts/queue.sh
 source scripts/results.sh
 
 steps=()
-declare -A step_lane step_command step_needs step_after step_ignores planned
+declare -A step_suite step_cpu step_command step_needs step_locks step_ignores planned
 
-# `[OPTION=WORDS..] step LANE NAME COMMAND..`: declares a step. A lane runs its steps in this order.
+# `[OPTION=WORDS..] step SUITE CPU NAME COMMAND..`: declares a step. SUITE is `standard`,
+# `extended`, `long`, or `build` for a step that runs only if another needs it. CPU is the step's
+# demand, which scripts/queue.sh explains. Steps that are declared earlier start first.
 #
-#   needs    the builds that must pass first. They are declared earlier, and run only if needed
-#   after    steps of another lane that must end first, if they run at all
+#   needs    the builds that must pass first. They are declared earlier
+#   locks    what it cannot share, such as a folder. Steps with the same lock do not overlap
 #   ignores  paths that cannot change the result. Only a step with this option is ever reused
 step() {
   local word line=
-  for word in "${@:3}"; do
+  for word in "${@:4}"; do
     if [[ $word =~ ^[[:alnum:]_./=-]+$ ]]; then line+="$word "; else line+="${word@Q} "; fi
   done
-  steps+=("$2")
-  step_lane[$2]=$1 step_command[$2]=${line% } step_needs[$2]=${needs:-} step_after[$2]=${after:-}
-  if [ -n "${ignores+set}" ]; then step_ignores[$2]=$ignores; fi
+  steps+=("$3")
+  step_suite[$3]=$1 step_cpu[$3]=$2 step_command[$3]=${line% }
+  step_needs[$3]=${needs:-} step_locks[$3]=${locks:-}
+  if [ -n "${ignores+set}" ]; then step_ignores[$3]=$ignores; fi
 }
 
 # `begin LOG`: starts a run, which writes all output of its steps to that file.
@@ -37,53 +41,25 @@ begin() {
 
 # `plan reuse|fresh NAME..`: chooses these steps and their builds.
 plan() {
-  local name need passed_at
+  local name passed_at
   for name in "${@:2}"; do
     if [ "$1" = reuse ] && passed_at=$(earlier_pass "$name"); then
       report "$name" reused "passed with the same inputs at $passed_at"
     else
-      for need in ${step_needs[$name]} "$name"; do planned[$need]=yes; done
+      plan_with_needs "$name"
     fi
   done
 }
 
-# `run_lanes LANE..`: runs their planned steps, with the lanes side by side. The lane `computing`
-# gets only the processor time that the others leave.
-run_lanes() {
-  local lane name pid lanes=()
-  set -m # each lane is a process group, which ends with this script
-  for lane in "$@"; do
-    [ -n "$(remaining "$lane")" ] || continue
-    (
-      [ "$lane" != computing ] || renice -n 19 -p "$BASHPID" > /dev/null
-      for name in $(remaining "$lane"); do run_step "$name"; done
-    ) < /dev/null &
-    lanes[$!]=$lane
-  done
-  set +m
-  while [ ${#lanes[@]} != 0 ]; do
-    [ ! -t 1 ] || show_progress
-    sleep 0.5
-    for pid in "${!lanes[@]}"; do
-      kill -0 "$pid" 2> /dev/null && continue
-      for name in $(remaining "${lanes[$pid]}"); do report "$name" FAILED "its lane was killed"; done
-      unset "lanes[$pid]"
-    done
-  done
-  wait
-}
-
-# `remaining LANE`: prints its planned steps that have no result.
-remaining() {
-  local name
-  for name in "${steps[@]}"; do
-    if [[ ${step_lane[$name]} == "$1" && -n ${planned[$name]:-} && ! -e $state/$name.result ]]; then echo "$name"; fi
-  done
+plan_with_needs() {
+  local need
+  planned[$1]=yes
+  for need in ${step_needs[$1]}; do plan_with_needs "$need"; done
 }
 
 # Prints the summary, and ends the script: with 1 if a step has failed.
 finish() {
-  local skips repeats failed
+  local skips repeats cpu failed
   skips=$(cat "$state"/*.skipped 2> /dev/null | sort -u)
   if [ -n "$skips" ]; then
     say "$(sed 's/^/skipped: /; s/\t/: /' <<< "$skips")"
@@ -93,7 +69,8 @@ finish() {
   fi
   repeats=$(sed 's/^/  /' "$state"/*.repeat 2> /dev/null)
   [ -z "$repeats" ] || say "these commands repeat the failures:" "$repeats"
-  say "$((SECONDS / 60)) min $((SECONDS % 60)) s, $(count reused) results reused"
+  cpu=$(tail -qn 1 "$state"/*.time 2> /dev/null | awk '{ sum += $2 + $3 } END { printf "%d", sum }')
+  say "$((SECONDS / 60)) min $((SECONDS % 60)) s, CPU $cpu s, $(count reused) results reused"
   # On a full disk, a result can be empty.
   failed=$(grep -LxE 'ok|reused|skipped' "$state"/*.result | wc -l)
   say "steps: $(count 'ok|reused') passed, $failed failed, $(count skipped) skipped"
@@ -104,9 +81,6 @@ finish() {
 run_step() {
   local name=$1 other is_whole=yes code result=ok times
   local -x BRAMA_SKIPPED=$state/$name.skipped BRAMA_FAILED=$state/$name.repeat
-  for other in ${step_needs[$name]} ${step_after[$name]}; do
-    while [ -n "${planned[$other]:-}" ] && [ ! -s "$state/$other.result" ]; do sleep 1; exit_if_orphaned; done
-  done
   for other in ${step_needs[$name]}; do
     case $(< "$state/$other.result") in
       ok) ;;
@@ -116,7 +90,7 @@ run_step() {
   done
 
   forget_pass "$name"
-  local TIMEFORMAT='%0R %0U %0S'
+  local TIMEFORMAT='%1R %1U %1S'
   { time { (set -e; eval "${step_command[$name]}") &> "$state/$name.output"; }; } 2> "$state/$name.time"
   code=$?
   exit_if_orphaned
@@ -132,12 +106,13 @@ run_step() {
   elif [ "$is_whole" = yes ]; then
     record_pass "$name"
   fi
-  times=$(awk 'END { printf "%4d s, processor %4d s", $1, $2 + $3 }' "$state/$name.time")
+  times=$(awk -v end=$SECONDS '
+    END { printf "%4.0f s, CPU %4.0f s, ended at %2d:%02d", $1, $2 + $3, end / 60, end % 60 }' "$state/$name.time")
   if [ "$result" = skipped ]; then times+=", without $(wc -l < "$BRAMA_SKIPPED") of its checks"; fi
   report "$name" "$result" "$times"
 }
 
-# A script that gets SIGKILL cannot stop its lanes.
+# A script that gets SIGKILL cannot stop its steps.
 exit_if_orphaned() {
   kill -0 $$ 2> /dev/null || exit
 }
@@ -163,21 +138,10 @@ keep_output() {
   printf '\n== %s: %s\n' "$1" "${step_command[$1]}" | cat - "$state/$1.output" >> "$log"
 }
 
-# Sets `running` to the steps that have begun and not ended.
-find_running() {
-  local name
-  running=()
-  for name in "${steps[@]}"; do
-    if [ -e "$state/$name.output" ] && [ ! -e "$state/$name.result" ]; then running+=("$name"); fi
-  done
-}
-
 # One line with the time, the running steps and their newest output. It does not wrap.
 show_progress() {
   local newest
-  find_running
-  [ ${#running[@]} != 0 ] || return
-  read -r newest < <(tail -n 1 "$state/${running[-1]}.output")
+  read -r newest < <(tail -n 1 "$state/${running[-1]}.output" 2> /dev/null)
   printf '\r\e[K\e[?7l%d:%02d %s: %.200s\e[?7h' \
     $((SECONDS / 60)) $((SECONDS % 60)) "${running[*]}" "${newest//[^[:print:]]/ }"
 }
@@ -190,8 +154,8 @@ clean_up() {
   local code=$? job name
   for job in $(jobs -rp); do kill -- "-$job"; done
   wait 2> /dev/null
-  find_running
   for name in "${running[@]}"; do
+    [ ! -e "$state/$name.result" ] || continue
     keep_output "$name"
     say "interrupted: $name"
   done

@@ -71,20 +71,20 @@ def test_a_release_is_frozen_or_leaves_the_tree_clean(tmp_path: Path) -> None:
     ("change", "is_tested"),
     [
         ("true", False),
-        ("touch clients/c/code", False),
-        ("sed -i s/1.0.0/1.1.0/ Cargo.toml clients/c/README.md", False),
-        ("echo prose >> clients/c/README.md", False),
-        ("sed -i s/install/remove/ clients/c/README.md", True),
-        ("sed -i s/install/remove/ clients/c/module/README.md", True),
+        ("touch clients/java/code", False),
+        ("sed -i s/1.0.0/1.1.0/ Cargo.toml clients/java/README.md", False),
+        ("echo prose >> clients/java/README.md", False),
+        ("sed -i s/install/remove/ clients/java/README.md", True),
+        ("sed -i s/install/remove/ clients/java/brama-resilience4j/README.md", True),
     ],
 )
 def test_a_released_readme_runs_if_its_examples_differ(tmp_path: Path, change: str, is_tested: bool) -> None:
     checkout = Checkout(tmp_path)
     checkout.write("Cargo.toml", 'version = "1.0.0"\n')
     readme = "# Use\n\n```sh\ninstall 1.0.0\n```\n"
-    for folder in ("clients/c", "clients/c/module"):
+    for folder in ("clients/java", "clients/java/brama-resilience4j"):
         checkout.write(f"{folder}/README.md", readme)
     checkout.variables["RELEASE"] = checkout.commit()
     checkout.run(change)
-    command = '. scripts/common.sh; released_readme c && cat "$README_FOLDER"/{,module/}README.md'
+    command = '. scripts/common.sh; released_readme java && cat "$README_FOLDER"/{,*/}README.md'
     assert (checkout.run(command, 0 if is_tested else 1) == 2 * readme) == is_tested

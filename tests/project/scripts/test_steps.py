@@ -1,5 +1,6 @@
 """Which steps scripts/test runs, which results it reuses, and what it prints."""
 
+import json
 import re
 import signal
 import time
@@ -12,11 +13,11 @@ from checkout import Checkout
 # Each step notes that it ran, and then does what ~/NAME.sh says. That file is no input.
 STEPS = """
 work() { echo "$1" >> ~/ran; if [ -e ~/"$1".sh ]; then source ~/"$1".sh; fi; }
-step standard unit work unit
-step computing build-it work build-it
-step computing audit work audit
-needs=build-it ignores="docs tests/steps.sh" step waiting client work client
-step long soak work soak
+step standard spare unit work unit
+step build spare build-it work build-it
+step extended spare audit work audit
+needs=build-it ignores="docs tests/steps.sh" step extended 50 client work client
+step long alone soak work soak
 """
 REPEATED = ["build-it", "client"]
 
@@ -125,14 +126,56 @@ def test_a_failed_build_blocks_only_the_steps_that_need_it(checkout: Checkout) -
     assert ran(checkout, "scripts/test --extended", 1) == ["audit", "build-it"]
 
 
-def test_a_killed_lane_fails_the_run(checkout: Checkout) -> None:
+def test_a_killed_step_fails_the_run(checkout: Checkout) -> None:
     checkout.write("../build-it.sh", "kill -KILL 0")
-    assert ran(checkout, "scripts/test --extended", 1) == ["build-it"]
+    assert ran(checkout, "scripts/test --extended", 1) == ["audit", "build-it"]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "overlap"),
+    [
+        ("step extended 100", "step extended 100", True),
+        ("step extended 100", "step extended 101", False),
+        ("step extended 900", "step extended spare", True),
+        ("step extended spare", "step extended 900", True),
+        ("step extended alone", "step extended spare", False),
+        ("step extended 1", "step extended alone", False),
+        ("locks='x y' step extended 1", "locks=y step extended spare", False),
+        ("locks=x step extended 1", "locks=y step extended 1", True),
+        ("step build 1", "needs=a step extended 1", False),
+    ],
+)
+def test_steps_overlap_while_they_fit(checkout: Checkout, first: str, second: str, overlap: bool) -> None:
+    checkout.install("nproc", "echo 2")
+    # If they may overlap, the first waits for the second. Otherwise the second gets time to start.
+    wait = "until [ -e ~/b ]; do sleep 0.1; done" if overlap else "sleep 1; [ ! -e ~/b ]"
+    checkout.write("tests/steps.sh", f"a() {{ {wait}; }}\n{first} a a\n{second} b touch ~/b\n")
+    assert "steps: 2 passed" in checkout.run("scripts/test --extended")
+
+
+def test_small_steps_do_not_overtake_a_large_one(checkout: Checkout) -> None:
+    checkout.install("nproc", "echo 2")
+    steps = [f"step extended {cpu} {name} work {name}" for name, cpu in {"a": 100, "b": 200, "c": 10}.items()]
+    checkout.write("tests/steps.sh", "\n".join([STEPS.splitlines()[1], *steps]))
+    checkout.run("scripts/test --extended")
+    assert checkout.read("../ran").split() == ["a", "b", "c"]
+
+
+def test_the_standard_steps_use_the_quick_build_until_there_is_another(checkout: Checkout) -> None:
+    checkout.write("../unit.sh", 'echo "${BRAMA_PROFILE:-test}" >> ~/ran')
+    assert "dev" in ran(checkout, "scripts/test")
+    assert "test" in ran(checkout, "scripts/test unit audit")
+    assert "test" in ran(checkout, ".ci/run")
+    checkout.install("cargo", "")
+    checkout.run(". scripts/common.sh; debug_cargo build")
+    assert "test" in ran(checkout, "scripts/test")
+    assert "dev" in ran(checkout, "BRAMA_PROFILE=dev scripts/test")
 
 
 def test_a_result_that_a_full_disk_has_lost_fails_the_run(checkout: Checkout) -> None:
     checkout.write("../unit.sh", "false")
-    checkout.write("../audit.sh", ': > "$state/unit.result"')
+    lose = 'until [ -s "$state/unit.result" ]; do sleep 0.1; done; : > "$state/unit.result"'
+    checkout.write("../audit.sh", lose)
     assert "steps: 1 passed, 1 failed" in checkout.run("scripts/test unit audit", 1)
 
 
@@ -145,7 +188,7 @@ def test_failures_are_printed_and_the_log_has_each_test(checkout: Checkout) -> N
     for text in ("test a ... ok", "details"):
         assert text not in output
         assert text in checkout.read("target/logs/unit.log")
-    assert re.search(r"^ok +audit +[1-9]\d* s, processor +0 s$", output, re.M)
+    assert re.search(r"^ok +audit +[1-9]\d* s, CPU +0 s, ended at +0:\d\d$", output, re.M)
     assert "\x1b" not in output
 
 
@@ -161,13 +204,14 @@ def test_a_wrong_name_runs_nothing(checkout: Checkout) -> None:
         assert ran(checkout, f"scripts/test unit {name}", 2) == []
 
 
-def test_the_workflow_has_each_step_of_ci(tmp_path: Path) -> None:
+def test_the_workflow_has_each_step(tmp_path: Path) -> None:
     checkout = Checkout(tmp_path, "tests/steps.sh", ".github", "Cargo.toml")
-    workflow = checkout.read(".github/workflows/ci.yml")
-    listed = re.findall(r"^(\S+) +(?:standard|extended) ", checkout.run("scripts/test --list"), re.M)
-    hosted = " ".join(re.findall(r"steps: (.*) }", workflow)).split()
+    workflow, listing = checkout.read(".github/workflows/ci.yml"), checkout.run("scripts/test --list")
+    rows = re.findall(r"steps: (.*?)(, weekly: true)? }", workflow)
     # A step installs its own packages too.
-    assert sorted([*hosted, "packages"]) == sorted(listed)
+    for suites, is_weekly, implied in (("standard|extended", False, ["packages"]), ("long", True, [])):
+        hosted = " ".join(steps for steps, weekly in rows if bool(weekly) == is_weekly).split()
+        assert sorted(hosted + implied) == sorted(re.findall(rf"^(\S+) +(?:{suites}) ", listing, re.M))
     pinned = re.findall(r'rust-version = "(.*)"', checkout.read("Cargo.toml"))
     assert set(re.findall(r"image: rust:(.*)-", workflow)) == set(pinned)
 
@@ -178,6 +222,36 @@ def test_the_readme_command_the_audit_and_new_seeds_are_never_reused(tmp_path: P
     reused = set(checkout.run(f"{declared}; echo ${{!step_ignores[@]}}").split())
     extended = set(re.findall(r"^(\S+) +extended ", checkout.run("scripts/test --list"), re.M))
     assert reused == extended - {"dependencies", "packages", "random-faults", "random-properties"}
+
+
+@pytest.mark.parametrize(
+    ("change", "message"),
+    [
+        ("true", "CI runs all 2 Rust tests"),
+        ("sed -i '1i long ^scenarios::b' tests/groups", "tests/jepsen-like:faults scenarios::b"),
+        ("sed -i 's/^step extended 1 scenarios/step long 1 scenarios/' tests/steps.sh", "scenarios::b"),
+        ("sed -i /upgrade/d tests/steps.sh", "no step runs the scenario upgrade"),
+    ],
+)
+def test_a_scenario_must_be_in_a_step_of_ci(tmp_path: Path, change: str, message: str) -> None:
+    checkout = Checkout(tmp_path, "tests/groups", "tests/project/scripts/completeness")
+    steps = "step extended 1 {0} scripts/run-tests 1 '^scenarios .*{1}'\n"
+    upgrade = "step extended 1 upgrade scripts/faults upgrade\n"
+    checkout.write("tests/steps.sh", steps.format("scenarios", "::") + steps.format("more", "::a") + upgrade)
+    artifact = {
+        "manifest_path": f"{checkout.folder}/tests/jepsen-like/Cargo.toml",
+        "target": {"kind": ["test"], "name": "faults"},
+        "profile": {"test": True},
+        "features": [],
+        "executable": "/debug/../../../bin/faults",
+    }
+    checkout.write("target/tests-tools.json", json.dumps(artifact, separators=(",", ":")) + "\n")
+    checkout.install("faults", "echo 'scenarios::a: test'; echo 'scenarios::b: test'")
+    checkout.install("rustc", "")
+    checkout.run(f"mkdir target/debug; {change}")
+    with checkout.start("BRAMA_BUILT=1 tests/project/scripts/completeness") as process:
+        assert message in process.communicate(timeout=60)[0]
+    assert (process.returncode == 0) == (change == "true")
 
 
 @pytest.mark.parametrize(

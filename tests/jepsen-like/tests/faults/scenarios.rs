@@ -85,6 +85,8 @@ tests! {
     a_follower_gets_the_complete_state_from_snapshots: "snapshot-twice --rounds 1 --seed 1",
     writes_continue_while_all_nodes_are_restarted: "rolling --rounds 2 --seed 1",
     random_faults_break_no_guarantee: "run --seconds 8 --nodes 3 --clients 6 --seed 1",
+    random_faults_break_no_guarantee_with_a_short_log:
+        "run --seconds 8 --nodes 3 --clients 6 --seed 1 --small-log",
     random_faults_break_no_guarantee_with_encryption:
         "run --seconds 8 --nodes 3 --clients 6 --seed 1 --secure",
     a_wrong_wall_clock_changes_no_timer: "faketime",
@@ -100,12 +102,13 @@ tests! {
     a_crash_at_a_failpoint_loses_nothing: "failpoints --third 2 --seed 1",
 }
 
+/// `tests/project/scripts/completeness` checks that CI runs each of these tests.
 #[test]
 fn each_scenario_has_a_test() {
     // `upgrade` needs an earlier release, which `scripts/test` builds for a step of its own.
     let tested = TESTED.iter().filter_map(|line| line.split(' ').next());
     let tested: Vec<_> = tested.chain(["upgrade"]).collect();
     for (name, _) in Scenario::all() {
-        assert!(tested.contains(&name.as_str()), "CI never runs {name}");
+        assert!(tested.contains(&name.as_str()), "the scenario {name} has no test");
     }
 }
