@@ -45,6 +45,11 @@ impl Gate {
         if generation <= cached.generation && !begins_run {
             return None;
         }
+        // Without a failure in the item, something else has opened the circuit. Only the stream
+        // tells why, and for how long.
+        if self.is_watched && state == StateName::Open && reason.is_none() {
+            return None;
+        }
         let mut status = self.last_status()?;
         (status.generation, status.failure_count) = (generation, failure_count);
         // During a mode, a new generation with the same state is a change underneath.

@@ -112,6 +112,24 @@ fn a_reply_ends_a_mode_only_if_it_has_another_state() {
     assert!(!circuit.gate.view.has_mode);
 }
 
+#[test]
+fn the_reply_to_a_success_leaves_an_opening_to_the_stream() {
+    let opened = ItemReply::Counted {
+        state: StateName::Open,
+        generation: 5,
+        failure_count: 0,
+        late: true,
+    };
+    for (is_watched, phase) in [(true, Phase::Closed), (false, Phase::Open)] {
+        let mut circuit = closed(4, 10);
+        circuit.gate.is_watched = is_watched;
+        circuit.on_reply(&opened, None);
+        assert_eq!(circuit.state().0, phase);
+        circuit.on_reply(&opened, Some(&"boom".into()));
+        assert_eq!(circuit.state().0, Phase::Open);
+    }
+}
+
 fn offline(mode: Mode) -> Test {
     let mut circuit = closed(4, 10);
     circuit.on_status(&with_mode(mode, StateName::Open, 5, 11));
