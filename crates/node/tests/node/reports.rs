@@ -315,7 +315,6 @@ fn session_batch(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_overloaded_node_refuses_reports_and_does_not_count_them() {
-    let reporters = size(1000, 3000);
     let cluster = TestCluster::start().await;
     let name = name("flooded");
     let policy = v1::Policy {
@@ -323,11 +322,11 @@ async fn an_overloaded_node_refuses_reports_and_does_not_count_them() {
         ..Default::default()
     };
     cluster.register(0, &name, policy).await;
-    let end = Instant::now() + Duration::from_secs(30);
+    let end = Instant::now() + Duration::from_secs(60);
     // All report until the first report is refused.
     let is_refused = AtomicBool::new(false);
-    let report = || {
-        let (mut client, name) = (cluster.circuits(0), name.clone());
+    let report = |mut client: v1::circuits_client::CircuitsClient<crate::common::PatientChannel>| {
+        let name = name.clone();
         let is_refused = &is_refused;
         async move {
             let mut counted = 0;
@@ -349,7 +348,17 @@ async fn an_overloaded_node_refuses_reports_and_does_not_count_them() {
             (counted, None)
         }
     };
-    let outcomes = join_all((0..reporters).map(|_| report())).await;
+    // A fast node can keep up with one connection. So each second adds another, until they have
+    // more calls than any node admits.
+    let waves = (0..20).map(async |second| {
+        let start = Instant::now() + Duration::from_secs(second);
+        while !is_refused.load(Relaxed) && Instant::now() < start {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+        let client = cluster.patient_circuits(0).await;
+        join_all((0..1000).map(|_| report(client.clone()))).await
+    });
+    let outcomes: Vec<_> = join_all(waves).await.into_iter().flatten().collect();
     let counted: u64 = outcomes.iter().map(|(counted, _)| counted).sum();
     let errors: Vec<_> = outcomes.iter().filter_map(|(_, error)| error.as_ref()).collect();
     assert!(!errors.is_empty(), "{counted} reports, and none was refused");

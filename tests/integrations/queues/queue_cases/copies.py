@@ -69,7 +69,8 @@ def refused_copy(fleet: Fleet) -> str:
     fleet.publish(5)
     fleet.until(lambda: len(dependency.finished()), 5)
     fleet.sleep(2)
-    with broker.channel() as channel:
+    # The broker confirms a copy that reaches the queue while that is being deleted.
+    with fleet.frozen(), broker.channel() as channel:
         channel.queue_delete(delay)
     assert f"{delay} does not exist" in fleet.await_crash()
     # With the delivery limit 0, only an original that was never acknowledged gets there.

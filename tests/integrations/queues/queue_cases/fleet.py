@@ -1,5 +1,6 @@
 """One queue with its circuit, its dependency, its producer and four consumers."""
 
+import signal
 import subprocess
 import threading
 import time
@@ -78,6 +79,18 @@ class Fleet:
         self._stop_consumers()
         self._handed_over += len(CONSUMERS) * self._options.workers
         self._start_consumers()
+
+    @contextmanager
+    def frozen(self) -> Iterator[None]:
+        """Stops the consumers, and lets the broker answer what they have already sent."""
+        for process in self._consumers:
+            process.send_signal(signal.SIGSTOP)
+        try:
+            time.sleep(1)
+            yield
+        finally:
+            for process in self._consumers:
+                process.send_signal(signal.SIGCONT)
 
     def await_crash(self) -> str:
         """Waits until the only consumer ends with an error. Returns its output."""

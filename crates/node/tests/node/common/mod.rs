@@ -246,6 +246,7 @@ pub async fn stop_gracefully(node: &Node) {
 }
 
 /// Unlike a [`Channel`], this connection does not end a call at its deadline.
+#[derive(Clone)]
 pub struct PatientChannel(http2::SendRequest<Body>);
 
 impl tower_service::Service<hyper::Request<Body>> for PatientChannel {
