@@ -6,7 +6,7 @@
 //! A load is one of the 19 outages of [`scenario`], or one of the generated [`cases`]. All times
 //! are seconds.
 
-pub mod abandoned;
+pub mod callers;
 pub mod cases;
 pub mod fleet;
 pub mod local;

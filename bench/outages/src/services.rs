@@ -148,6 +148,8 @@ impl Shared {
             ("large", large(polite(4, 50))),
             ("large-spike", Self { spike: 2.0, ..large(polite(4, 10)) }),
             ("morning", Self { rate: 4.0, spike: 50.0, ..large(polite(4, 10)) }),
+            ("ramp", Self { rate: 2.0, spike: 22.0, capacity: 60.0, ..small(&[Job { from: 0.0, ..polite(2, 2) }]) }),
+            ("rise", Self { rate: 15.0, spike: 3.5, capacity: 60.0, ..small(&[Job { from: 0.0, ..polite(3, 1) }]) }),
             ("rare-users", Self { replicas: 1, rate: 0.3, ..small(&[greedy(40, 2)]) }),
             ("one-service", small(&[Job { service: CHECKOUT, ..greedy(200, 1) }])),
             ("one-slower", small(&[Job { service: CHECKOUT, pause: 0.1, ..greedy(200, 1) }])),

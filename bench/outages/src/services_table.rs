@@ -17,7 +17,7 @@ pub(crate) struct Arguments {
     #[arg(long, value_delimiter = ',', default_value = "queue,quota")]
     excess: Vec<Excess>,
     /// The feature levels of the cluster. Level 13 divides no limit
-    #[arg(long, value_delimiter = ',', default_value = "13,14", value_parser = clap::value_parser!(u32).range(9..=14))]
+    #[arg(long, value_delimiter = ',', default_value = "13,15", value_parser = clap::value_parser!(u32).range(9..=15))]
     levels: Vec<u32>,
     /// The seed of the first run. The others follow
     #[arg(long, default_value_t = 1)]

@@ -86,6 +86,8 @@ pub enum Ending {
     Cancelled,
     /// The caller has made a mistake, and counts the 404 as a failure.
     Invalid,
+    /// The caller's library raises an error for this 4xx.
+    Raised(u16),
     /// It fails as some calls always do, and no guard can avoid that.
     Chance,
     /// The fault makes it fail at once.

@@ -22,7 +22,7 @@
 //! # Ok(()) }
 //! ```
 
-use std::fmt::Display;
+use std::fmt::{Debug, Display};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -36,6 +36,7 @@ use crate::calls::running::Running;
 use crate::client::builder::ClientBuilder;
 use crate::client::{self, circuit};
 use crate::outcome::classified::{Classified, with_client_error};
+use crate::outcome::ending::Ending;
 use crate::session::cache::connectivity::Health;
 use crate::session::report_task::ReportStats;
 use crate::types::call_error::{CallError, NotMade};
@@ -268,9 +269,11 @@ impl Circuit {
     ///
     /// # Errors
     /// As the async method.
-    pub fn call<T, E: Display>(&self, work: impl FnOnce() -> Result<T, E>) -> Result<T, CallError<E>> {
-        crate::calls::unseen::warn_of_response::<T>(&self.circuit);
-        self.call_with(work, |result| Classified::of(result.as_ref()))
+    pub fn call<T: Debug, E: Display + Debug>(
+        &self,
+        work: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, CallError<E>> {
+        self.call_and_complete(work, |result| crate::calls::unseen::ending_of(result.as_ref()))
     }
 
     /// As [`Circuit::call_with`](crate::Circuit::call_with).
@@ -282,10 +285,19 @@ impl Circuit {
         work: impl FnOnce() -> Result<T, E>,
         classify: impl FnOnce(&Result<T, E>) -> Classified,
     ) -> Result<T, CallError<E>> {
+        self.call_and_complete(work, |result| {
+            with_client_error(|| classify(result).ending_of(result))
+        })
+    }
+
+    fn call_and_complete<T, E>(
+        &self,
+        work: impl FnOnce() -> Result<T, E>,
+        ending: impl FnOnce(&Result<T, E>) -> Ending,
+    ) -> Result<T, CallError<E>> {
         let mut permit = self.try_acquire().map_err(CallError::widen)?;
         let result = Running::new(&mut permit).enter(work);
-        let ending = with_client_error(|| classify(&result).ending_of(&result));
-        let ending = crate::calls::unseen::check::<T>(&mut permit, ending);
+        let ending = crate::calls::unseen::check::<T>(&mut permit, ending(&result));
         permit.end(ending);
         result.map_err(CallError::Inner)
     }

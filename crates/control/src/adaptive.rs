@@ -163,7 +163,7 @@ impl Adaptive {
         if !self.is_stopped() {
             self.traffic.count_ignored(&new, calls.is_late);
             if last.is_some() {
-                self.refused.count(&new, details, from, at);
+                self.refused.count(&new, calls.wrong.failures, details, from, at);
             }
         }
         let has_trouble = (self.traffic).count(calls, details, reporter, clients, self.is_free(), at);
@@ -186,6 +186,13 @@ impl Adaptive {
             Phase::Stopped(_) if !self.applied.as_ref().is_some_and(|shed| shed.is_stopped) => true,
             Phase::Stopped(outage) => outage.count(calls, details, &new, from, at),
         }
+    }
+
+    /// Forgets the signs of too much load, because the circuit begins anew. A node that applies its
+    /// log again has not acted on them, and would otherwise do so long after a reset.
+    pub(crate) fn forget_signs(&mut self) {
+        (self.streaks, self.refused, self.rate_limit) = Default::default();
+        self.traffic.rise = None;
     }
 
     /// Counts the calls of a report for the service of its client.

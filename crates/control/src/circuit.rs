@@ -50,12 +50,24 @@ impl Circuit {
     pub(crate) fn observe(&mut self, observation: &Observation, machine: &Machine, tuning: &Tuning) -> bool {
         let Observation { at, state, .. } = *observation;
         let calls = observation.calls.as_ref();
+        let has_no_answers = self.harm.count_unanswered(observation);
+        // Such a report has no calls. It would only distort the rhythm of its client.
+        if calls.is_some_and(|calls| calls.unanswered.is_some()) {
+            return has_no_answers || self.table.due_at.is_none();
+        }
+        let begins_anew = calls.is_none()
+            && observation.generation != self.table.generation
+            && state == StateName::Closed
+            && !observation.is_shedding;
+        if let Some(adaptive) = self.adaptive.as_mut().filter(|_| begins_anew) {
+            adaptive.forget_signs();
+        }
         let row = calls.and_then(|calls| self.table.clients.get(&calls.client?));
         let previous_report_at = row
             .map(|client| client.reported_at)
             .filter(|at| *at != ClusterTime::ZERO);
 
-        let mut is_due = self.table.observe(observation, self.is_stopped(), tuning);
+        let mut is_due = self.table.observe(observation, self.is_stopped(), tuning) || has_no_answers;
         is_due |= self.harm.observe(observation, &self.table, machine, tuning);
         if let Some(calls) = calls
             && let Some(details) = &calls.adaptive
@@ -136,7 +148,8 @@ impl Circuit {
             evaluation.evaluate_closed(self.adaptive.as_deref_mut(), machine);
             evaluation.evaluate_suspended_count();
         }
-        self.harm.evaluate_throttling(&mut evaluation);
+        self.harm.evaluate_throttling(&mut evaluation, machine);
+        self.harm.evaluate_unanswered(&mut evaluation);
         let mut outcome = evaluation.finish();
 
         let effect = self

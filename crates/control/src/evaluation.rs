@@ -33,7 +33,7 @@ pub(crate) struct Evaluation<'a> {
     pub(crate) failures_of_load: f64,
     /// With `adaptive`: the current time of a success in the fleet, in seconds.
     pub(crate) latency: f64,
-    /// With `adaptive`: whether the circuit has had regular successes.
+    /// Whether the circuit has had regular successes.
     pub(crate) has_regular_successes: bool,
     actions: Vec<(Action, Reason)>,
     /// The earliest time that a rule has scheduled.

@@ -1,15 +1,18 @@
 //! Begins and ends the incidents that no opening and no shedding begins or ends.
 //!
 //! A closed circuit can harm its users while it sheds nothing: suspensions reject most calls of a
-//! service (`lost_calls.rs`), or all requests have become wrong (`wrong_requests.rs`). And the
-//! incident of a rate limit can end although no call succeeds (`throttling.rs`).
+//! service (`lost_calls.rs`), all requests have become wrong (`wrong_requests.rs`), or none is
+//! answered (`unanswered.rs`). And the incident of a rate limit can end although no call succeeds
+//! (`throttling.rs`).
 //!
 //! These incidents page, so they must not depend on what one controller remembers. [`Harm`] begins
 //! from the circuit's replicated [`Memory`], and says when that needs an update.
 
 mod group;
 mod lost_calls;
+mod services;
 mod throttling;
+mod unanswered;
 mod wrong_requests;
 
 use brama_core::circuit::StateName;
@@ -19,7 +22,9 @@ use brama_core::machine::ControlledCircuit;
 use brama_core::{ClusterTime, Machine};
 
 use self::lost_calls::LostCalls;
+use self::services::Services;
 use self::throttling::Refusals;
+use self::unanswered::UnansweredCalls;
 use self::wrong_requests::WrongRequests;
 use crate::Tuning;
 use crate::evaluation::Evaluation;
@@ -53,8 +58,12 @@ impl Evaluation<'_> {
 /// The measurements of one circuit for these incidents.
 #[derive(Debug, Default)]
 pub(crate) struct Harm {
-    /// `None`: the circuit is not adaptive, or has had no report.
+    /// `None`: the circuit has had no report, or is not adaptive below feature level 15.
     wrong_requests: Option<Box<WrongRequests>>,
+    /// The same for each service.
+    services: Services,
+    /// `None`: no client has reported unanswered calls lately.
+    unanswered: Option<Box<UnansweredCalls>>,
     /// `None`: no suspension has hit a client lately.
     lost_calls: Option<Box<LostCalls>>,
     refusals: Option<Box<Refusals>>,
@@ -77,6 +86,7 @@ impl Harm {
                 .throttling
                 .map(|stated| Box::new(Refusals::restored(stated))),
             has_stored_trouble: memory.trouble.is_some(),
+            ..Self::default()
         }
     }
 
@@ -99,14 +109,44 @@ impl Harm {
                 .get_or_insert_default()
                 .count(calls, table, machine, at);
         }
-        if let Some(calls) = calls
-            && let Some(details) = &calls.adaptive
-        {
+        let Some(calls) = calls else { return is_due };
+        let has_any_policy = machine.feature_level().spares_client_errors();
+        if has_any_policy || calls.adaptive.is_some() {
             let wrong_requests = self.wrong_requests.get_or_insert_default();
-            is_due |= wrong_requests.count(calls, details, machine.stalls(), tuning, observation);
+            if let Some(service) = calls.client.and_then(|session| machine.service_of(session))
+                && let Some(own) = self
+                    .services
+                    .of(service, wrong_requests)
+                    .filter(|_| has_any_policy)
+            {
+                is_due |= own.count(calls, machine.stalls(), tuning, observation);
+            }
+            is_due |= wrong_requests.count(calls, machine.stalls(), tuning, observation);
+        }
+        if let Some(details) = &calls.adaptive {
             Refusals::count(&mut self.refusals, calls, details, machine.stalls(), at);
         }
         is_due
+    }
+
+    /// Follows the calls without an answer. Returns whether the circuit must be evaluated.
+    pub(crate) fn count_unanswered(&mut self, observation: &Observation) -> bool {
+        let Some(calls) = &observation.calls else {
+            return false;
+        };
+        if calls.unanswered.is_some() {
+            self.unanswered.get_or_insert_default();
+        }
+        (self.unanswered.as_mut()).is_some_and(|own| own.count(calls, observation))
+    }
+
+    /// Updates what the status says about unanswered calls, and begins or ends their incident.
+    pub(crate) fn evaluate_unanswered(&mut self, evaluation: &mut Evaluation) {
+        // The status and the incident must recover even if this controller has seen no report.
+        if self.unanswered.is_some() || unanswered::is_shown(evaluation.circuit) {
+            let is_needed = self.unanswered.get_or_insert_default().evaluate(evaluation);
+            self.unanswered.take_if(|_| !is_needed);
+        }
     }
 
     /// Begins or ends the incident of a closed circuit that sheds nothing.
@@ -120,16 +160,20 @@ impl Harm {
             self.lost_calls.take_if(|lost| lost.is_empty());
         }
         if has_incident || self.wrong_requests.is_some() {
-            self.wrong_requests.get_or_insert_default().evaluate(evaluation);
+            self.wrong_requests
+                .get_or_insert_default()
+                .evaluate(None, evaluation);
+            self.services.evaluate(evaluation);
         }
     }
 
     /// Ends the incident of a rate limit, in any state of the circuit.
-    pub(crate) fn evaluate_throttling(&mut self, evaluation: &mut Evaluation) {
+    pub(crate) fn evaluate_throttling(&mut self, evaluation: &mut Evaluation, machine: &Machine) {
         let circuit = evaluation.circuit;
         if !circuit.policy.adaptive {
             self.refusals = None;
-            self.wrong_requests.take_if(|_| circuit.incident.is_none());
+            let has_any_policy = machine.feature_level().spares_client_errors();
+            (self.wrong_requests).take_if(|_| !has_any_policy && circuit.incident.is_none());
         }
         if let Some(refusals) = self.refusals.as_deref().filter(|_| !evaluation.has_acted()) {
             refusals.evaluate(evaluation);
@@ -194,6 +238,8 @@ impl Harm {
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>()
             + self.wrong_requests.as_deref().map_or(0, WrongRequests::bytes)
+            + self.services.bytes()
+            + self.unanswered.as_deref().map_or(0, UnansweredCalls::bytes)
             + self.lost_calls.as_deref().map_or(0, LostCalls::bytes)
             + self.refusals.as_deref().map_or(0, size_of_val)
     }

@@ -138,8 +138,9 @@
 //! 7. **A suspension survives**, unless its client has failed only while nobody succeeded.
 //!
 //! # Harm without an opening
-//! It is an incident if suspensions reject most calls for a minute (`harm/lost_calls.rs`), or if
-//! only wrong requests are left for a minute (`harm/wrong_requests.rs`).
+//! It is an incident if suspensions reject most calls for a minute (`harm/lost_calls.rs`), if
+//! only wrong requests are left (`harm/wrong_requests.rs`), or if no call is answered
+//! (`harm/unanswered.rs`).
 //! The incident of a rate limit ends when nobody calls after its stated time
 //! (`harm/throttling.rs`). The leader [stores](brama_core::controller::memory) what these rules
 //! have measured, so a pause, a restart or a new leader changes no page.

@@ -91,6 +91,12 @@ rules! {
     OnlyWrongRequests = "only_wrong_requests",
     /// A call succeeds, or nobody calls: that incident ends.
     WrongRequestsOver = "wrong_requests_over",
+    /// Calls get no answer for much longer than usual, or no longer: the status says so.
+    NoAnswers = "no_answers",
+    /// A minute without an answer has followed regular successes: an incident begins.
+    Unanswered = "unanswered",
+    /// A call is answered, or nobody calls: that incident ends.
+    UnansweredOver = "unanswered_over",
     /// The incident gets the successes before and under its limit.
     Measure = "measure",
     /// Nobody has called after the time that a rate limit has stated: its incident ends.

@@ -5,7 +5,6 @@ mod eviction;
 mod failure_rate;
 pub(crate) mod fleet_run;
 pub(crate) mod load;
-mod onset;
 mod proven;
 mod returns;
 pub(crate) mod run;
@@ -23,7 +22,6 @@ use brama_core::machine::ControlledCircuit;
 use self::client::{Client, Suspension};
 use self::failure_rate::{EndedRun, FailureRate};
 use self::fleet_run::{FleetRun, NewFailures};
-use self::onset::{MAX_ONSET_MS, Onset};
 use self::proven::ProvenClients;
 use self::returns::Returns;
 use self::run::StrayCalls;
@@ -54,17 +52,13 @@ pub(crate) struct Table {
     /// The time of the next sweep. Zero: the table has not been updated yet.
     sweep_at: ClusterTime,
     /// The generation of the circuit at the last observation.
-    generation: u64,
+    pub(crate) generation: u64,
     /// When the circuit left the closed state.
     pub(crate) outage_since: Option<ClusterTime>,
     /// The number of reports that have ended the run of the fleet with a client's success.
     pub(crate) successes: u64,
     /// The share of failures among the calls that count for runs, before the current run.
     pub(crate) usual_failures: FailureRate,
-    /// Set while `usual_failures` may be learning an outage.
-    pub(crate) onset: Option<Onset>,
-    /// No onset begins earlier: after a closing, quick failures arrive before slow successes.
-    onsets_from: ClusterTime,
     /// The share of failures among the calls of the clients that also have successes.
     pub(crate) stray_failures: FailureRate,
     /// The calls of the clients that work, against which a run of one client is evaluated.
@@ -95,16 +89,10 @@ impl CountedCalls {
         };
         let failures = match calls.is_suspended {
             true => 0,
-            false => failures.saturating_sub(wrong_requests(calls)),
+            false => failures.saturating_sub(calls.wrong.failures),
         };
         Self { successes, failures }
     }
-}
-
-/// With `adaptive`: the failures of a report that answer a wrong request. They say nothing against
-/// the dependency.
-fn wrong_requests(calls: &ReportedCalls) -> u64 {
-    calls.adaptive.map_or(0, |details| details.invalid)
 }
 
 /// The earliest time at which the last success of a report can have begun.
@@ -118,7 +106,7 @@ fn last_success_began_at(calls: &ReportedCalls, at: ClusterTime) -> ClusterTime 
 /// The run of one client that the successes of its report end.
 fn ended_run(client: &Client, calls: &ReportedCalls, at: ClusterTime) -> EndedRun {
     let summary = &calls.summary;
-    let in_report = (summary.failures - summary.trailing_failures).saturating_sub(wrong_requests(calls));
+    let in_report = (summary.failures - summary.trailing_failures).saturating_sub(calls.wrong.failures);
     EndedRun {
         failures: client.failures() + in_report,
         successes: summary.successes,
@@ -137,9 +125,6 @@ impl Table {
         if observation.state != StateName::Closed {
             self.outage_since.get_or_insert(observation.at);
         } else if has_changed {
-            if self.outage_since.is_some() {
-                self.onsets_from = observation.at.plus_ms(MAX_ONSET_MS);
-            }
             self.on_closed(is_stopped);
         }
         let Some(calls) = &observation.calls else {
@@ -148,14 +133,11 @@ impl Table {
         self.window
             .count_clients(&self.clients, calls, tuning, observation.at);
         self.reports += 1;
+        if self.run.has_stopped && calls.wrong.failures > 0 && !calls.is_late {
+            self.end_runs_of_stop();
+        }
         let is_new = calls.client.is_some_and(|id| self.take_row(id));
         let is_suspect = self.count(calls, is_stopped, observation.at, tuning);
-        if let Some(onset) = &mut self.onset
-            && observation.is_waiting
-            && calls.summary.trailing_failures > 0
-        {
-            onset.on_waiting(&self.run, calls, tuning);
-        }
         let row = calls.client.and_then(|id| self.clients.get(&id));
         self.row_bytes += row.map_or(0, |client| client.bytes());
         has_changed
@@ -163,6 +145,14 @@ impl Table {
             || observation.is_waiting
             || (is_suspect && observation.state == StateName::Closed)
             || ((is_new || calls.is_probe) && observation.state == StateName::HalfOpen)
+    }
+
+    /// The answer to a wrong request ends a stop. The failures of that outage must not begin the
+    /// next one.
+    fn end_runs_of_stop(&mut self) {
+        self.run = FleetRun::default();
+        self.clients.values_mut().for_each(|client| client.run = None);
+        self.count_row_bytes();
     }
 
     /// Gives a client a row, which is not in `row_bytes` afterwards. Returns whether the client is
@@ -188,7 +178,6 @@ impl Table {
             false => FleetRun::default(),
         };
         self.outage_since = None;
-        self.onset = None;
         self.proven = ProvenClients::default();
         self.clients.values_mut().for_each(|client| client.on_closed());
         self.count_row_bytes();
@@ -229,25 +218,11 @@ impl Table {
                 began_at: run.began_at().unwrap_or(at),
                 called_at: last_success_began_at(calls, at),
             };
-            // A spike that has outlasted its onset gets no second one.
-            let usual = &self.usual_failures;
-            let may_begin = !usual.has_spike() && self.onsets_from <= ended.began_at;
-            let new = may_begin.then(|| Onset::new(ended.began_at, usual.lasting));
-            let failed_at = if summary.failures > 0 {
-                at
-            } else {
-                client.failed_at
-            };
-            self.onset = (self.onset.take().or(new)).and_then(|onset| onset.continued_by(&ended, failed_at));
             self.usual_failures.count(&ended, tuning);
             self.successes += u64::from(calls.client.is_some());
             self.stray_calls.successes += counted.successes;
         } else if summary.successes > 0 {
             self.run.on_uncounted_success();
-        }
-        // The answer to a wrong request ends a stop.
-        if wrong_requests(calls) > 0 && !calls.is_late {
-            self.run.has_stopped = false;
         }
 
         // The last failures continue the runs of the client and of the fleet.
@@ -259,12 +234,12 @@ impl Table {
         }
         if summary.trailing_failures > 0 {
             let own = client.on_failures(calls, self.successes, self.stray_calls, at);
-            if counted.failures > 0 && own.witness_of.replace(self.successes) != Some(self.successes) {
-                self.run.witnesses += 1;
+            if counted.failures > 0 {
+                own.witness_of = Some(self.successes);
             }
         }
         let failures = NewFailures {
-            all: summary.trailing_failures.saturating_sub(wrong_requests(calls)),
+            all: summary.trailing_failures.saturating_sub(calls.wrong.failures),
             counted: counted.failures,
             are_proven: client.is_proven,
         };

@@ -160,7 +160,7 @@ named_enum! {
         SuspensionStarted = "suspension_started",
         /// That incident has ended.
         SuspensionEnded = "suspension_ended",
-        /// An adaptive circuit gets only wrong requests: see [`EventDetails::incident`].
+        /// A circuit gets only wrong requests: see [`EventDetails::incident`].
         WrongRequestsStarted = "wrong_requests_started",
         /// The incident of wrong requests has ended.
         WrongRequestsEnded = "wrong_requests_ended",
@@ -169,6 +169,10 @@ named_enum! {
         SettingsForgotten = "settings_forgotten",
         /// `Configure` has changed the kept settings of a removed circuit.
         SettingsChanged = "settings_changed",
+        /// No call has got an answer for a minute: see [`EventDetails::incident`].
+        UnansweredStarted = "unanswered_started",
+        /// The incident of unanswered calls has ended.
+        UnansweredEnded = "unanswered_ended",
     }
 }
 
@@ -277,6 +281,9 @@ impl EventSubkind {
                 (FeatureLevel::TWELFTH, Subject::Circuit, configured)
             }
             Self::SettingsChanged => (FeatureLevel::THIRTEENTH, Subject::Circuit, configured),
+            Self::UnansweredStarted | Self::UnansweredEnded => {
+                (FeatureLevel::FIFTEENTH, Subject::Circuit, configured)
+            }
         }
     }
 }

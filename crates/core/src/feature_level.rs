@@ -167,8 +167,15 @@ impl FeatureLevel {
     /// - A limit can be [divided](crate::status::division), and the option `background_services`.
     /// - A webhook keeps the end of an incident whose start was in an unconfirmed message.
     pub const FOURTEENTH: Self = Self(14);
+    /// Differences to the fourteenth level:
+    ///
+    /// - With every policy, a failure whose facts show a client error counts for no rule.
+    /// - Clients report their [unanswered calls](crate::report::Unanswered). The status has the
+    ///   fleet's, and they can be an incident.
+    /// - A circuit without a declared policy takes the first one that a service declares.
+    pub const FIFTEENTH: Self = Self(15);
     /// The newest level that this program supports.
-    pub const NEWEST: Self = Self::FOURTEENTH;
+    pub const NEWEST: Self = Self::FIFTEENTH;
 
     /// The level with this number. Nodes of the first release send 0 for [`FeatureLevel::FIRST`].
     pub const fn from_number(number: u32) -> Self {
@@ -197,6 +204,7 @@ impl FeatureLevel {
             Self::TWELFTH => "Brama 0.12.0 or later",
             Self::THIRTEENTH => "Brama 0.13.0 or later",
             Self::FOURTEENTH => "Brama 0.14.0 or later",
+            Self::FIFTEENTH => "Brama 0.15.0 or later",
             _ => "a newer Brama",
         }
     }
@@ -347,6 +355,12 @@ features! {
     divides_limits: FOURTEENTH,
     /// A receiver may have the starts in a message that it has not confirmed.
     remembers_unconfirmed_messages: FOURTEENTH,
+    /// Client errors reject no call and can be an incident, whatever the policy is.
+    spares_client_errors: FIFTEENTH,
+    /// Reports and statuses say how many calls have got no answer.
+    counts_unanswered_calls: FIFTEENTH,
+    /// A circuit without a declared policy takes the first one, also if other services call it.
+    takes_first_policy: FIFTEENTH,
 }
 
 impl Default for FeatureLevel {
@@ -500,6 +514,7 @@ since!(since_11, since_11_or_left_out, super::FeatureLevel::ELEVENTH);
 since!(since_12, since_12_or_left_out, super::FeatureLevel::TWELFTH);
 since!(since_13, since_13_or_left_out, super::FeatureLevel::THIRTEENTH);
 since!(since_14, since_14_or_left_out, super::FeatureLevel::FOURTEENTH);
+since!(since_15, since_15_or_left_out, super::FeatureLevel::FIFTEENTH);
 
 #[cfg(test)]
 mod tests {

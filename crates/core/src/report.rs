@@ -20,6 +20,7 @@ use self::meaning::{Facts, Finding, Group, Meaning};
 pub use self::order::Order;
 use crate::limits::{MAX_CALL_MS, MAX_RUNNING_CALLS};
 use crate::types::ids::Name;
+use crate::types::time::ClusterTime;
 
 /// The outcome of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -109,6 +110,37 @@ pub struct ReportDetails {
     /// The responses with a 4xx among the successes that have ended. Events do not have them.
     #[serde(with = "crate::feature_level::since_14_or_left_out")]
     pub client_errors: ClientErrors,
+    /// Set if the client has had no answer for a while. Events do not have it.
+    #[serde(with = "crate::feature_level::since_15_or_left_out")]
+    pub unanswered: Option<Unanswered>,
+}
+
+/// The calls that have begun and have got no answer.
+///
+/// A hang looks like this, but so do long polls and users who leave. So these calls count for no
+/// rule, and only the status and an incident tell of them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unanswered {
+    /// The calls that still wait.
+    pub running: u32,
+    /// The calls that their callers have cancelled since the last answer.
+    pub cancelled: u32,
+}
+
+impl Unanswered {
+    /// The sum of both counts.
+    pub fn total(self) -> u64 {
+        u64::from(self.running) + u64::from(self.cancelled)
+    }
+}
+
+/// A time in which a whole fleet gets no answer, and which is much longer than usual.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NoAnswers {
+    /// When the first client has reported unanswered calls.
+    pub since: ClusterTime,
+    /// Those of all clients.
+    pub calls: Unanswered,
 }
 
 /// The times of the newest failures of a report item, in milliseconds.

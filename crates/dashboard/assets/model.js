@@ -322,7 +322,7 @@ function changed(circuit, event) {
   if (event.condition) Object.assign(after, { condition: event.condition, condition_revision: event.revision, admitted_share: undefined });
   if (event.incident) after.incident = event.incident.ended_at ? undefined : event.incident;
   // No event has the condition `failing`.
-  if (after.condition === "healthy" && ["suspension", "wrong_requests"].includes(after.incident?.rule ?? "")) Object.assign(after, { condition: "failing", condition_revision: event.revision });
+  if (after.condition === "healthy" && ["suspension", "wrong_requests", "unanswered"].includes(after.incident?.rule ?? "")) Object.assign(after, { condition: "failing", condition_revision: event.revision });
   // An event has no limit, and the last one belongs to another share.
   if (event.shedding) return { ...after, limit: undefined, division: undefined, shedding: event.subtype === "shedding_ended" ? undefined : event.shedding };
   // A transition ends the shedding.

@@ -64,6 +64,7 @@ export function detail(circuit, now) {
   if (state === "open") return expires_at ? nextProbe(expires_at, now) : "open until closed by hand";
   if (isSuspended(circuit)) return circuit.incident?.service ? `${visible(circuit.incident.service)} is suspended` : "most are suspended";
   if (circuit.incident?.rule === "wrong_requests") return "only wrong requests";
+  if (circuit.unanswered) return "no answers";
   return condition === "down" || condition === "limited" ? admits(circuit) : "";
 }
 
@@ -176,6 +177,7 @@ export function meaning(circuit, now) {
   if (condition === "limited" && ramp) return `A rising share of the calls passes, and all of them from ${clock(ramp)} on.`;
   if (isSuspended(circuit)) return `${suspendedReplicas(circuit.incident)} are suspended, and reject their calls. Each one calls again when its own probe succeeds.`;
   if (circuit.incident?.rule === "wrong_requests") return "All calls pass, but the dependency answers each one as a wrong request. The first success ends the incident.";
+  if (circuit.unanswered) return `No call has been answered since ${clock(circuit.unanswered.since)}: ${number(circuit.unanswered.cancelled ?? 0)} were cancelled, and ${number(circuit.unanswered.running ?? 0)} still run. The dependency hangs, or these are long polls.`;
   if (circuit.condition_incomplete && condition === "healthy") return "The circuit is closed. It is not known whether calls fail: the node follows too many other circuits.";
   if (state === "closed") return condition === "failing" ? "The circuit is closed, but calls fail or are slow, or replicas are suspended." : "All calls pass.";
   if (state === "open") {
@@ -248,6 +250,7 @@ export function ruleFigures({ kind, class: name, figure, calls }) {
 export function incidentCause({ rule, class: name, figure, window_calls: calls, shedding, service, suspended_clients: suspended = 0, calling_clients: calling = 0 }) {
   if (rule === "suspension") return `${number(suspended)} of ${counted(calling, "replica")}${service ? ` of ${visible(service)}` : ""} stayed suspended`;
   if (rule === "wrong_requests") return `${counted(figure, "wrong request")} and no success for a minute`;
+  if (rule === "unanswered") return `${counted(figure, "call")} and no answer for a minute`;
   if (shedding) return `shedding because of ${causeOf(shedding)}`;
   if (rule === "manual") return "opened by hand";
   return rule === "unknown" ? "not recorded" : ruleFigures({ kind: rule, class: name, figure, calls });
@@ -304,10 +307,10 @@ export function happened(event) {
     return shadow ? `Without the mode: ${text}` : text;
   }
   if (event.subtype === "condition_updated") return `Became ${event.condition}`;
-  if (event.incident && ["suspension_started", "wrong_requests_started"].includes(event.subtype ?? "")) return `Incident: ${incidentCause(event.incident)}`;
-  if (event.subtype === "suspension_ended" || event.subtype === "wrong_requests_ended") {
+  if (event.incident && ["suspension_started", "wrong_requests_started", "unanswered_started"].includes(event.subtype ?? "")) return `Incident: ${incidentCause(event.incident)}`;
+  if (["suspension_ended", "wrong_requests_ended", "unanswered_ended"].includes(event.subtype ?? "")) {
     const suspended = event.incident?.service ? visible(event.incident.service) : "most replicas";
-    const subject = event.subtype === "suspension_ended" ? `The suspension of ${suspended}` : "The incident of wrong requests";
+    const subject = event.subtype === "suspension_ended" ? `The suspension of ${suspended}` : `The incident of ${event.subtype === "unanswered_ended" ? "unanswered calls" : "wrong requests"}`;
     const isSilent = event.incident?.ended_as === "silence";
     return isSilent ? `${subject} ${unrecovered(event.incident)}` : `${subject} is over`;
   }

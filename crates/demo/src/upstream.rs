@@ -82,7 +82,8 @@ impl Upstream {
         let response = match *self.fault.lock().await {
             Some(Fault::Outage) => (StatusCode::SERVICE_UNAVAILABLE, "payments are unavailable"),
             Some(Fault::ExpiredKey { replica: sick }) if sick == replica => {
-                (StatusCode::UNAUTHORIZED, "the key has expired")
+                // Without such a code, a 401 can be the mistake of one user, and stops nobody.
+                (StatusCode::UNAUTHORIZED, "api_key_expired")
             }
             _ => (StatusCode::OK, "paid"),
         };

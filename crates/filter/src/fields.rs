@@ -214,6 +214,7 @@ pub(crate) fn sample() -> Event {
                 findings: Vec::new(),
                 times: Default::default(),
                 client_errors: Default::default(),
+                unanswered: None,
             })),
             reporters: 2,
             caller: Caller {

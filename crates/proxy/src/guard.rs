@@ -4,7 +4,8 @@
 //! | --- | --- |
 //! | has a whole response, or its caller leaves a flowing body | [`OwnedPermit::responded`] says |
 //! | has no response, or a cut one | a failure |
-//! | loses its caller after a wait that [is not normal](crate::habits) | a timeout |
+//! | loses its caller while it waits for the upstream | cancelled, which only the throttle counts |
+//! | is a [redirect](crate::redirects) that its caller follows | a part of the next call |
 //! | ends in another way before the first byte of a good body | ignored |
 //!
 //! A good head alone is no answer: many servers send it before they begin the work. So a call runs,
@@ -23,11 +24,12 @@ use http::{HeaderMap, Response, StatusCode};
 use tokio::time::{Instant, timeout};
 
 use crate::error_log::ErrorLog;
-use crate::habits::{Habits, Silence, Stream};
+use crate::habits::{Habits, Stream};
 use crate::limits::{CallSlot, MAX_ERROR_BYTES, URGENT_OUTCOME};
 use crate::message::{error_codes, responses};
 use crate::metrics::{Metrics, TOO_MANY_CALLS};
 use crate::problem::{Kind, Problem};
+use crate::redirects::Redirects;
 
 /// The wait for the answer to a registration. The client then repeats it in the background.
 const REGISTER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -35,7 +37,9 @@ const REGISTER_TIMEOUT: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(crate) struct Guard {
     pub(crate) circuit: Circuit,
+    timeout: Duration,
     habits: Habits,
+    redirects: Arc<Redirects>,
     metrics: Arc<Metrics>,
     log: ErrorLog,
 }
@@ -46,8 +50,7 @@ pub(crate) struct Call {
     guard: Arc<Guard>,
     /// `None` once the outcome is reported.
     permit: Option<OwnedPermit>,
-    /// `None` once the caller has left.
-    slot: Option<CallSlot>,
+    _slot: CallSlot,
     known: Known,
     /// When to [report](Call::report) a failed status, although its body goes on.
     pub(crate) due_at: Option<Instant>,
@@ -58,15 +61,15 @@ pub(crate) struct Call {
     pub(crate) has_data: bool,
     /// The start of the current silence, once that has lasted for the timeout.
     pub(crate) paused_since: Option<Instant>,
-    /// The longest such silence after which the body has gone on.
-    outlasted: Option<Duration>,
-    /// Whether the body is read without a caller, to learn whether its pauses are normal.
-    pub(crate) is_scout: bool,
+    /// Whether the body has gone on after such a silence.
+    has_outlasted_pause: bool,
 }
 
 #[derive(Debug)]
 enum Known {
     Nothing,
+    /// The caller has stopped waiting for the upstream.
+    Cancelled,
     Success,
     /// A status from 400 on, with the start of its body.
     Error(Box<(StatusCode, HeaderMap, Vec<u8>)>),
@@ -80,7 +83,9 @@ impl Guard {
     pub(crate) fn new(circuit: Circuit, timeout: Duration, metrics: Arc<Metrics>) -> Self {
         Self {
             circuit,
-            habits: Habits::new(timeout),
+            timeout,
+            habits: Habits::default(),
+            redirects: Arc::default(),
             metrics,
             log: ErrorLog::default(),
         }
@@ -112,15 +117,21 @@ impl Guard {
     }
 
     /// Admits a request, or returns its rejection. `slot`: `None` at the cap on running calls.
+    /// `target`: its path and query.
     pub(crate) async fn admit(
         self: &Arc<Self>,
         slot: Option<CallSlot>,
+        target: &[u8],
     ) -> Result<Call, Box<Response<Bytes>>> {
-        if slot.is_none() {
+        let Some(slot) = slot else {
             let why = "the dependency has its limit of running calls in this proxy";
             return Err(self.reject(TOO_MANY_CALLS, why, Some(1)));
-        }
-        let permit = match self.circuit.try_acquire_owned_within(self.habits.timeout).await {
+        };
+        let admission = match self.redirects.follow(target) {
+            Some(permit) => Ok(permit),
+            None => self.circuit.try_acquire_owned_within(self.timeout).await,
+        };
+        let permit = match admission {
             Ok(permit) => Some(permit),
             Err(rejected @ CallError::Rejected { cause, .. }) => {
                 return Err(self.reject(cause.name(), &rejected.to_string(), rejected.retry_after_secs()));
@@ -132,15 +143,14 @@ impl Guard {
         Ok(Call {
             guard: self.clone(),
             permit,
-            slot,
+            _slot: slot,
             known: Known::Nothing,
             due_at: None,
             proves_at: None,
             stream: None,
             has_data: false,
             paused_since: None,
-            outlasted: None,
-            is_scout: false,
+            has_outlasted_pause: false,
         })
     }
 
@@ -157,13 +167,17 @@ impl Guard {
 }
 
 impl Call {
-    /// The head of the response has arrived, `took` after the end of the request.
+    /// The response is a redirect to this path and query of the same upstream.
+    pub(crate) fn on_redirect(&mut self, target: Vec<u8>) {
+        self.guard.redirects.add(target, &mut self.permit);
+    }
+
+    /// The head of the response has arrived.
     pub(crate) fn on_head(
         &mut self,
         status: StatusCode,
         headers: &HeaderMap,
         has_length: bool,
-        took: Duration,
         now: Instant,
     ) {
         if status.as_u16() >= 400 {
@@ -171,7 +185,6 @@ impl Call {
             self.due_at = Some(now + URGENT_OUTCOME);
             return self.stop_timing();
         }
-        self.guard.habits.on_head(took);
         if !has_length {
             let kind = headers.get(CONTENT_TYPE).map(|kind| kind.as_bytes());
             self.stream = Some(
@@ -198,9 +211,7 @@ impl Call {
             self.on_answer();
             self.stop_timing();
         }
-        if let Some(since) = self.paused_since.take() {
-            self.outlasted = self.outlasted.max(Some(since.elapsed()));
-        }
+        self.has_outlasted_pause |= self.paused_since.take().is_some();
         if let Known::Error(error) = &mut self.known {
             let start = &mut error.2;
             start.extend_from_slice(&data[..data.len().min(MAX_ERROR_BYTES - start.len())]);
@@ -213,65 +224,43 @@ impl Call {
     /// The body is complete.
     pub(crate) fn on_end(mut self) {
         self.on_answer();
-        if self.paused_since.is_none() {
-            self.on_brisk_end();
-        }
     }
 
     /// The body has been silent for the timeout. A caller that is patient gets the rest.
     ///
-    /// `is_unattended`: no caller will show by leaving that the wait was too long.
+    /// `is_unattended`: the caller has left, or cannot leave before somebody reads its upload.
     pub(crate) fn on_pause(&mut self, since: Instant, is_unattended: bool, now: Instant) {
         self.paused_since = Some(since);
-        if let Some((stream, pause)) = self.stream.zip(self.outlasted) {
-            self.guard.habits.on_rhythm(stream, pause, now);
-            self.end_scout();
+        if let Some(stream) = self.stream.filter(|_| self.has_outlasted_pause) {
+            self.guard.habits.on_rhythm(stream, now);
         }
-        if (is_unattended || self.proves_at.is_some()) && !self.has_rhythm(now) {
-            self.note_silence();
+        if is_unattended && !self.has_rhythm(now) {
+            let sentence = format!("the upstream's response has paused for {:?}", self.guard.timeout);
+            self.note(&Kind::UpstreamTimeout.because(sentence));
             self.report();
         }
     }
 
-    /// The caller has left before the head.
-    pub(crate) fn on_leave_before_head(&mut self, waited: Duration, now: Instant) {
-        if self.guard.habits.is_late_for_head(waited, now) {
-            self.note(&Kind::UpstreamTimeout.because("the caller has stopped waiting for the upstream"));
-        }
-    }
-
-    /// The caller has left at `now`, and the body has been silent for the timeout or longer.
-    pub(crate) fn on_leave_in_pause(&mut self, since: Instant, now: Instant) {
-        self.on_pause(since, false, now);
-        let judge = |stream| self.guard.habits.judge(stream, now - since, self.has_data, now);
-        match self.stream.map_or(Silence::Timeout, judge) {
+    /// The caller has left while the upstream was silent. That is no failure, because callers also
+    /// leave long polls and slow calls. `has_paused`: the silence has lasted for the timeout.
+    pub(crate) fn on_leave(&mut self, has_paused: bool, now: Instant) {
+        match self.known {
             // If no reader stays for the first event, nothing else could end a stop.
-            Silence::Normal => self.on_answer(),
-            Silence::Timeout => self.note_silence(),
-            Silence::Unknown { is_timeout, is_scout } => {
-                self.is_scout = is_scout;
-                match self.known {
-                    _ if is_timeout => self.note_silence(),
-                    Known::Success => self.known = Known::Nothing,
-                    _ => {}
-                }
-            }
+            _ if has_paused && self.has_rhythm(now) => self.on_answer(),
+            Known::Nothing => self.known = Known::Cancelled,
+            Known::Success if has_paused => self.known = Known::Cancelled,
+            _ => {}
         }
-        self.slot = None;
-        self.report();
     }
 
     /// Whether the call is worth reading on after its caller has left.
     pub(crate) fn needs_more(&self) -> bool {
-        self.is_scout || (matches!(self.known, Known::Nothing | Known::Error(_)) && !self.has_data)
+        matches!(self.known, Known::Nothing | Known::Error(_)) && !self.has_data
     }
 
     /// The call has no whole response.
     pub(crate) fn end_with(mut self, problem: &Problem) {
         self.note(problem);
-        if problem.kind == Kind::UpstreamTimeout {
-            self.on_brisk_end();
-        }
     }
 
     /// Reports what is known, unless the call has an outcome.
@@ -286,6 +275,10 @@ impl Call {
         metrics.count_call(match known {
             Known::Nothing | Known::Reported => {
                 permit.ignore();
+                CallOutcome::Ignored
+            }
+            Known::Cancelled => {
+                drop(permit);
                 CallOutcome::Ignored
             }
             Known::Success => {
@@ -310,12 +303,6 @@ impl Call {
         }
     }
 
-    fn on_brisk_end(&self) {
-        if let Some(stream) = self.stream.filter(|_| self.outlasted.is_none()) {
-            self.guard.habits.on_brisk_end(stream);
-        }
-    }
-
     fn has_rhythm(&self, now: Instant) -> bool {
         self.stream
             .is_some_and(|stream| self.guard.habits.has_rhythm(stream, now))
@@ -327,26 +314,13 @@ impl Call {
         }
     }
 
-    fn end_scout(&mut self) {
-        if let Some(stream) = self.stream.filter(|_| std::mem::take(&mut self.is_scout)) {
-            self.guard.habits.end_scout(stream);
-        }
-    }
-
-    fn note_silence(&mut self) {
-        let timeout = self.guard.habits.timeout;
-        self.note(
-            &Kind::UpstreamTimeout.because(format!("the upstream's response has paused for {timeout:?}")),
-        );
-    }
-
     /// A failed status says more than the cut of its body.
     fn note(&mut self, problem: &Problem) {
         let is_settled = match &self.known {
             Known::Error(error) => {
                 HttpStatus::failure_of(error.0, &error.1, &error_codes::find(&error.2)).is_some()
             }
-            Known::Failure(_) | Known::NoConnection(_) | Known::Reported => true,
+            Known::Cancelled | Known::Failure(_) | Known::NoConnection(_) | Known::Reported => true,
             Known::Nothing | Known::Success => false,
         };
         let failure = Failure::new(problem.sentence.as_ref());
@@ -362,7 +336,6 @@ impl Call {
 
 impl Drop for Call {
     fn drop(&mut self) {
-        self.end_scout();
         self.report();
     }
 }

@@ -27,6 +27,7 @@ mod settings;
 
 mod error_log;
 mod habits;
+mod redirects;
 
 mod guard;
 mod upstream;

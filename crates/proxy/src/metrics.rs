@@ -17,7 +17,7 @@ const OUTCOMES: [CallOutcome; 4] = [
     CallOutcome::Rejected,
 ];
 
-const CAUSES: [RejectionCause; 8] = [
+const CAUSES: [RejectionCause; 9] = [
     RejectionCause::Open,
     RejectionCause::HalfOpen,
     RejectionCause::Forced,
@@ -26,6 +26,7 @@ const CAUSES: [RejectionCause; 8] = [
     RejectionCause::Ramp,
     RejectionCause::Hold,
     RejectionCause::Offline,
+    RejectionCause::Unanswered,
 ];
 
 /// The cause of a rejection at the cap on running calls.

@@ -181,6 +181,7 @@ impl Process {
             Ending::Ignored => admission::Ending::Ignored,
             Ending::Cancelled => admission::Ending::Dropped,
             Ending::Invalid => failure("not found", Some("404")),
+            Ending::Raised(status) => admission::Ending::Failure(Outcomes::of_status(status)),
             Ending::Deferred => {
                 let pause = Some(Duration::from_secs(1));
                 admission::Ending::Failure(Outcomes::failure("unavailable", Some("503".into()), pause))

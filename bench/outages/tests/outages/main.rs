@@ -4,9 +4,9 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-mod abandoned;
 mod adaptive;
 mod built_in;
+mod callers;
 mod fidelity;
 mod generated;
 mod judge;

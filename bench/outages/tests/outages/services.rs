@@ -53,6 +53,14 @@ fn a_large_service_does_not_yield_to_a_small_job() {
 }
 
 #[test]
+fn a_service_that_asks_for_less_than_the_limit_does_not_yield() {
+    for excess in [Queue, Quota] {
+        assert_serves("ramp", excess, 80.0, &[]);
+        assert_serves("rise", excess, 75.0, &[]);
+    }
+}
+
+#[test]
 fn a_service_that_overloads_its_dependency_alone_is_not_divided() {
     assert_serves("alone", Queue, 38.0, &[]);
 }

@@ -164,7 +164,7 @@ impl Gate {
                     } else if now < wait.end(10, give_up_at) {
                         return Next::Wait(wait.end(10, give_up_at));
                     }
-                    self.offline_decision(began, now)
+                    self.offline_decision(wait.inside, began, now)
                 }
                 Err(Need::Registration) => match self.registration.get().cloned() {
                     Some(register)
@@ -177,9 +177,9 @@ impl Gate {
                         };
                     }
                     // A removed circuit, or an unanswered or refused registration, fails no call.
-                    _ => self.offline_decision(began, now),
+                    _ => self.offline_decision(wait.inside, began, now),
                 },
-                Err(Need::Answer(_)) if is_down => self.offline_decision(began, now),
+                Err(Need::Answer(_)) if is_down => self.offline_decision(wait.inside, began, now),
                 Err(Need::Answer(overdue_at)) if now < wait.end(10, deadline) => {
                     return Next::Wait(wait.end(10, deadline).min(overdue_at));
                 }
@@ -286,7 +286,7 @@ impl Gate {
     }
 
     pub(crate) fn decide_offline(&mut self, wait: &Wait, now: Instant) -> Verdict {
-        let verdict = self.offline_decision(wait.began, now);
+        let verdict = self.offline_decision(wait.inside, wait.began, now);
         let verdict = verdict.unwrap_or_else(|_| Err(self.give_up(now)));
         self.after_wait(verdict, wait, now)
     }
@@ -327,16 +327,18 @@ impl Gate {
             (Phase::Unknown, _) => Err(Need::View),
             (Phase::NotRegistered, _) => Err(Need::Registration),
             // 3. Offline breaker. It also decides if the answer that should end a hold is late.
-            (Phase::Offline, _) => self.offline_decision(began, now),
+            (Phase::Offline, _) => self.offline_decision(inside, began, now),
             // Requests for permits get no answer. The cluster still needs a probe to close.
             (Phase::HalfOpen, _) if self.probes.is_offline(now) => {
                 if self.probes.may_request(1, now) {
                     self.effects.wants_permit |= !std::mem::replace(&mut self.probes.is_wanted, true);
                 }
-                self.offline_decision(began, now)
+                self.offline_decision(inside, began, now)
             }
-            (Phase::Closed, None) if self.offline.is_suspended => self.by_offline_breaker(began, now),
-            (Phase::Closed, Some(hold_until)) if now >= hold_until => self.offline_decision(began, now),
+            (Phase::Closed, None) if self.offline.is_suspended => self.by_offline_breaker(inside, began, now),
+            (Phase::Closed, Some(hold_until)) if now >= hold_until => {
+                self.offline_decision(inside, began, now)
+            }
             // 4. Hold.
             (Phase::Closed, Some(hold_until)) => Err(Need::Answer(hold_until)),
             // 5. Open.
@@ -353,7 +355,13 @@ impl Gate {
             // 7. Shedding and limit. 8. Ramp.
             (Phase::Closed, None) => match self.reject_by_load(inside, now) {
                 Some(rejection) => self.refuse(rejection, began, now),
-                // 9. Admit.
+                // 9. Throttle.
+                None if !self.view.has_mode
+                    && let Some(rejection) = self.reject_by_throttle(inside, now) =>
+                {
+                    self.refuse(rejection, began, now)
+                }
+                // 10. Admit.
                 None => Ok(Ok(self.admit(self.generation, HeldPermit::None, now))),
             },
         }
@@ -389,7 +397,7 @@ impl Gate {
     }
 
     /// Decides without the cluster, as the program's [`OnUnreachable`] says.
-    fn offline_decision(&mut self, began: Instant, now: Instant) -> Result<Verdict, Need> {
+    fn offline_decision(&mut self, inside: Inside, began: Instant, now: Instant) -> Result<Verdict, Need> {
         self.effects.decided_alone = true;
         match self.settings.on_unreachable {
             OnUnreachable::Allow => Ok(Ok(self.admit(self.generation, HeldPermit::None, now))),
@@ -399,7 +407,7 @@ impl Gate {
                 cause: RejectionCause::Offline,
                 ..self.reject(self.view.state.unwrap_or(StateName::Open), now)
             })),
-            OnUnreachable::LocalBreaker => self.by_offline_breaker(began, now),
+            OnUnreachable::LocalBreaker => self.by_offline_breaker(inside, began, now),
         }
     }
 
@@ -417,7 +425,7 @@ impl Gate {
     }
 
     /// Lets the offline breaker decide, and gives a rejection the cause that the program sees.
-    fn by_offline_breaker(&mut self, began: Instant, now: Instant) -> Result<Verdict, Need> {
+    fn by_offline_breaker(&mut self, inside: Inside, began: Instant, now: Instant) -> Result<Verdict, Need> {
         self.prepare_offline_breaker(now);
         let Some(admission) = self.offline.breaker(now).and_then(|breaker| breaker.acquire()) else {
             return Ok(Ok(self.admit(self.generation, HeldPermit::None, now)));
@@ -443,6 +451,12 @@ impl Gate {
             // Only the cluster can end a shedding, so an offline client obeys only a ramp.
             && self.view.shedding.is_none()
             && let Some(rejection) = self.view.reject_by_ramp(self.random.random(), now)
+        {
+            return self.refuse(rejection, began, now);
+        }
+        if admission.state == StateName::Closed
+            && !has_mode
+            && let Some(rejection) = self.reject_by_throttle(inside, now)
         {
             return self.refuse(rejection, began, now);
         }
@@ -485,7 +499,7 @@ impl Gate {
 
     fn count_rejection(&mut self, rejection: &Rejection, now: Instant) {
         self.counted.rejected += 1;
-        // The own breaker counts no rejection by a ramp, by shedding or by an operator.
+        // The own breaker counts no rejection of a closed circuit, and none by an operator.
         if rejection.state != StateName::Closed && rejection.cause != RejectionCause::Forced {
             self.own.on_rejection(self.view.rules.offline, now);
         }

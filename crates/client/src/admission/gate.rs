@@ -11,7 +11,6 @@ use brama_proto::v1;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::abandoned::Abandonment;
 use super::advice::Advice;
 use super::backlog::Backlog;
 use super::heard_mode::HeardMode;
@@ -29,6 +28,7 @@ use super::recorder::sampler::Sampler;
 use super::registration::Registration;
 use super::schedule::Urgency;
 use super::ticket::WatchedCalls;
+use super::unanswered::UnansweredCalls;
 use super::view::CachedView;
 
 /// How a client decides while the cluster is unreachable.
@@ -57,11 +57,11 @@ pub struct Settings {
     pub view_timeout: Duration,
     /// After this time without an answer about permits, the circuit is offline.
     pub unreachable_after: Duration,
-    /// A call that is cancelled after this time is a failure, and before it ignored. `None`: the
-    /// durations of successes decide.
+    /// A call that is cancelled after this time is a failure, and before it ignored. `None`: all
+    /// are ignored, and the throttle guards against a hang.
     pub drop_limit: Option<Duration>,
-    /// For programs' tests on a busy machine: a call's timeout shortens no wait, a wait excuses no
-    /// timeout, and only a `drop_limit` makes a dropped call a timeout.
+    /// For programs' tests on a busy machine: a call's timeout shortens no wait, and a wait excuses
+    /// no timeout.
     pub ignores_deadlines: bool,
     /// Whether the client has no cluster, so that the offline breaker makes all decisions.
     pub is_standalone: bool,
@@ -163,7 +163,7 @@ pub struct Gate {
     pub(super) load: LoadMeter,
     pub(super) backlog: Backlog,
     pub(super) advice: Advice,
-    pub(super) abandonment: Abandonment,
+    pub(super) unanswered: UnansweredCalls,
     /// The probes, or calls of a stop, that have returned a query that has not run, in a row.
     pub(super) unrun_probes: u8,
     /// The pause of a consumer after the last rejection.
@@ -208,7 +208,7 @@ impl Gate {
             load: LoadMeter::default(),
             backlog: Backlog::default(),
             advice: Advice::new(seed),
-            abandonment: Abandonment::default(),
+            unanswered: UnansweredCalls::default(),
             unrun_probes: 0,
             backoff: None,
             own_rate: OwnRate::default(),
@@ -253,6 +253,7 @@ impl Gate {
             .settings
             .drop_limit
             .is_some_and(|limit| limit < Duration::MAX)
+            || self.unanswered.throttle.needs_calls()
             || self.watched_calls.limit.is_some()
             || self.reporting.every_calls > 0
             || (self.reporting.load && self.load.needs_calls());
@@ -292,6 +293,7 @@ impl Gate {
         // A view also states shedding as a ramp, so this covers both.
         let has_ramp = self.view.running_ramp(now).is_some();
         match (self.phase, self.settings.on_unreachable) {
+            _ if self.throttles() && !self.view.has_mode => false,
             (Phase::Closed, _) => !self.stops_own_calls() && !has_ramp,
             (Phase::Open | Phase::HalfOpen, _) | (_, OnUnreachable::Reject) => false,
             (_, OnUnreachable::Allow) => true,

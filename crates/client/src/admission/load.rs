@@ -99,10 +99,6 @@ impl LoadMeter {
         self.time_limit = limit.or(self.time_limit);
     }
 
-    pub(super) fn time_limit(&self) -> Option<Duration> {
-        self.time_limit
-    }
-
     pub(super) fn needs_calls(&self) -> bool {
         self.quick < QUICK_CALLS
     }

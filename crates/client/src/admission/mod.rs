@@ -27,7 +27,6 @@
 //! | [`Effects::wants_permit`] is set | [`Gate::request_in_background`] |
 //! | after each of these | [`Gate::take_effects`] |
 
-mod abandoned;
 mod advice;
 mod backlog;
 mod decide;
@@ -49,7 +48,9 @@ mod siblings;
 pub(crate) mod status_views;
 #[cfg(test)]
 pub(crate) mod tests;
+mod throttle;
 mod ticket;
+mod unanswered;
 mod update;
 mod view;
 mod wrong_requests;

@@ -162,10 +162,6 @@ impl Probes {
         (self.admitted_at, self.passed) = (Some(now), 0);
     }
 
-    pub(super) fn is_blamed(&self, admitted_at: Instant, now: Instant) -> bool {
-        self.siblings.is_blamed(admitted_at, now)
-    }
-
     pub(super) fn is_running(&self) -> bool {
         self.running > 0
     }

@@ -48,6 +48,7 @@ impl Gate {
         now: Instant,
     ) -> bool {
         self.collect(now);
+        let mut is_regular = kind == ReportKind::Regular;
         if self.reporting.rates {
             // Rates count only regular reports. So an early one becomes regular if the cluster
             // needs the rate now.
@@ -69,11 +70,19 @@ impl Gate {
                 let details = item.details.get_or_insert_default();
                 (details.load, details.calls_per_pick) = (load, calls_per_pick(share));
             }
-            if !take(item) && (!self.pending.items.is_empty() || self.has_offline_item()) {
-                return false;
+            if !take(item) {
+                if !self.pending.items.is_empty() || self.has_offline_item() {
+                    return false;
+                }
+                // The next regular report can tell of unanswered calls.
+                is_regular = false;
             }
         }
-        if let Some(item) = self.take_offline_item(now) {
+        let has_room = self.take_offline_item(now).is_none_or(&mut take);
+        if has_room
+            && is_regular
+            && let Some(item) = self.take_unanswered_item(now)
+        {
             take(item);
         }
         // All outcomes are in this batch, so its answer ends a hold and the wait for a probe.
@@ -99,6 +108,8 @@ impl Gate {
     pub(crate) fn add_successes(&mut self, successes: u64, generation: u64, now: Instant) {
         if successes > 0 {
             self.own = OwnBreaker::default();
+            self.unanswered.add_running(-successes.cast_signed());
+            self.unanswered.on_answer();
         }
         if generation == self.generation {
             self.counted.successes += successes;
@@ -402,7 +413,9 @@ impl Gate {
         rule: Option<FailureRule>,
         now: Instant,
     ) {
-        if rule != Some(FailureRule::Ignored) {
+        if outcomes.is_spared {
+            self.own_rate.add(generation, &of_successes(1), now);
+        } else if rule != Some(FailureRule::Ignored) {
             self.own_rate.add(generation, &outcomes.summary, now);
         }
         self.pending.append(generation, outcomes, rule, &mut self.effects);

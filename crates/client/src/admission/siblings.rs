@@ -75,7 +75,7 @@ impl Siblings {
     }
 
     /// Whether a rejected sibling explains why this probe is cancelled now.
-    pub(super) fn is_blamed(&self, admitted_at: Instant, now: Instant) -> bool {
+    fn is_blamed(&self, admitted_at: Instant, now: Instant) -> bool {
         self.rejections.is_some_and(|last| {
             last.unanswered > 0 && last.began < admitted_at + SIBLING_AGE && now <= last.at + BLAME_WINDOW
         })

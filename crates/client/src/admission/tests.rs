@@ -202,6 +202,7 @@ impl Test {
 pub(crate) fn status(state: StateName, generation: u64, revision: u64) -> CircuitStatus {
     let now = TIME;
     CircuitStatus {
+        unanswered: None,
         condition: None,
         name: CircuitName::new(None, "payment_api").unwrap(),
         state,

@@ -35,7 +35,7 @@ pub struct Ticket {
     /// The call's slot. `None`: the call does not count for the load.
     slot: Option<Slot>,
     /// Whether the call goes on after a first answer, as a stream does.
-    pub(super) has_delivered: bool,
+    has_delivered: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -188,9 +188,11 @@ impl Gate {
         call
     }
 
-    /// The last step of each admission, if the circuit counts its running calls.
+    /// The last step of each admission: counts the call as running.
     pub(super) fn give_slot(&mut self, call: Ticket, inside: Inside, now: Instant) -> Ticket {
-        let is_measured = self.reporting.load && !call.permit.counts_only_in_totals();
+        let counts = !call.permit.counts_only_in_totals();
+        self.unanswered.add_running(counts.into());
+        let is_measured = self.reporting.load && counts;
         let slot = is_measured.then(|| match inside {
             Inside::Nothing => Slot::Own(self.load.begin(now)),
             Inside::Call | Inside::Probe => Slot::Shared,
@@ -226,7 +228,10 @@ impl Gate {
         stalled: impl Fn() -> Stalled,
         now: Instant,
     ) -> Ticket {
-        call.has_delivered = true;
+        if !std::mem::replace(&mut call.has_delivered, true) && !call.permit.counts_only_in_totals() {
+            self.unanswered.add_running(-1);
+            self.unanswered.on_answer();
+        }
         // A slow call keeps its number: [`Gate::end`] knows it by a number that is not watched.
         if !self.end_watch(call, stalled, now) {
             call.number = None;
@@ -250,11 +255,23 @@ impl Gate {
     ) -> CallOutcome {
         let was_slow = self.end_watch(call, &stalled, now);
         let is_dropped = matches!(ending, Ending::Dropped);
-        if is_dropped && let Some(reason) = self.reason_of_drop(call, &stalled, now) {
-            ending = Ending::Failure(Outcomes::failure(&reason, Some(class::TIMEOUT), None));
-        }
-        if matches!(ending, Ending::Success) {
-            self.time_success(call.age(now).unwrap_or_else(|| stalled().span), now);
+        if !call.permit.counts_only_in_totals() {
+            if is_dropped
+                && let Some(limit) = self
+                    .settings
+                    .drop_limit
+                    .filter(|limit| call.age(now) >= Some(*limit))
+            {
+                let reason = format!("dropped after more than {limit:?} without a result");
+                ending = Ending::Failure(Outcomes::failure(&reason, Some(class::TIMEOUT), None));
+            }
+            self.unanswered.add_running(-i64::from(!call.has_delivered));
+            match ending {
+                Ending::Success | Ending::ClientError(_) | Ending::Failure(_) => self.unanswered.on_answer(),
+                _ if call.has_delivered => {}
+                Ending::Dropped => self.on_cancel(call, &stalled, now),
+                Ending::Ignored | Ending::Unrun | Ending::Rejected => self.unanswered.throttle.on_other_end(),
+            }
         }
         let is_stopped = self
             .view
@@ -323,7 +340,8 @@ impl Gate {
             Ending::Failure(_) | Ending::Dropped if was_slow && call.is_probe() => {
                 return CallOutcome::Failure;
             }
-            Ending::Failure(failure) => {
+            Ending::Failure(mut failure) => {
+                self.judge_client_error(&mut failure);
                 let stalled = stalled();
                 let was_paused = stalled.longest >= MIN_PAUSE;
                 let is_timeout = failure.may_be_timeout || failure.class == Some(class::TIMEOUT);

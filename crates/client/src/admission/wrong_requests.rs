@@ -14,18 +14,29 @@ impl Gate {
         self.own_rule(&status.to_string().into()) == Some(true)
     }
 
+    /// Marks a failure whose facts blame the request, unless a rule of the user counts it.
+    pub(super) fn judge_client_error(&self, failure: &mut Outcomes) {
+        let Some(facts) = failure.facts.as_deref() else {
+            return;
+        };
+        let is_wrong = match facts.members.as_slice() {
+            [] => is_wrong_request(facts),
+            members => members.iter().all(is_wrong_request),
+        };
+        // The facts of a stated failure come from its text, and must not overrule the program.
+        if is_wrong && failure.is_stated && (!self.is_adaptive() || matches!(facts.status, 401 | 403)) {
+            failure.facts = None;
+        } else {
+            failure.is_spared = is_wrong
+                && (failure.class.as_ref())
+                    .and_then(|class| self.own_rule(class))
+                    .is_none();
+        }
+    }
+
     /// Whether a failure opens no offline breaker and begins no hold.
     pub(super) fn spares(&self, failure: &Outcomes) -> bool {
-        let class = failure.class.as_ref();
-        let is_wrong = failure
-            .facts
-            .as_deref()
-            .is_some_and(|facts| match facts.members.as_slice() {
-                [] => is_wrong_request(facts),
-                members => members.iter().all(is_wrong_request),
-            });
-        let has_rule = || class.and_then(|class| self.own_rule(class)).is_some();
-        self.view.rules.spares(class) || (is_wrong && self.is_adaptive() && !has_rule())
+        failure.is_spared || self.view.rules.spares(failure.class.as_ref())
     }
 
     /// Whether the user's rule for a class counts its failures. `None`: the class has no such rule.
@@ -51,10 +62,10 @@ impl Gate {
     }
 }
 
-/// One process cannot tell whether a 4xx hits all requests, so it counts those that usually do.
+/// One process cannot tell whether a 4xx hits all requests, so it counts only one that says so.
 fn is_wrong_request(facts: &Facts) -> bool {
     let finding = facts.judge();
-    let blames_request = matches!(facts.status, 400..500) && ![401, 403, 408, 429].contains(&facts.status);
+    let blames_request = matches!(facts.status, 400..500) && ![408, 429].contains(&facts.status);
     let says_more =
         facts.timeout || facts.network || facts.retry_after_ms.is_some() || finding.code.is_some();
     finding.meaning == Meaning::WrongRequest || (blames_request && !says_more)

@@ -33,7 +33,7 @@ pub(crate) struct Tick(pub(crate) u32);
 impl Tick {
     pub(crate) const BITS: u32 = 20;
     const MASK: u32 = (1 << Self::BITS) - 1;
-    pub(crate) const UNIT: Duration = Duration::from_millis(64);
+    const UNIT: Duration = Duration::from_millis(64);
 
     #[inline]
     pub(crate) fn last() -> Self {
@@ -44,11 +44,6 @@ impl Tick {
     fn units_until(now: Instant) -> u64 {
         let nanos = now.saturating_duration_since(*FIRST_USE).as_nanos() as u64;
         nanos / Self::UNIT.as_nanos() as u64 + 1
-    }
-
-    /// The units from `earlier` to this tick.
-    pub(crate) fn units_since(self, earlier: Self) -> u32 {
-        self.0.wrapping_sub(earlier.0) & Self::MASK
     }
 
     pub(crate) fn instant(self, now: Instant) -> Instant {

@@ -1,19 +1,27 @@
 //! Calls whose classifier reads more than a reason: for HTTP responses that are no
 //! `http::Response`, such as those of reqwest.
 
+use std::any::type_name;
 use std::error::Error;
+use std::fmt::Debug;
 
 use brama_core::report::meaning::{Facts, MAX_CODES, Meaning};
-use http::{HeaderMap, StatusCode};
+use http::{HeaderMap, HeaderValue, StatusCode};
 
-use crate::calls::layer::{Classify, HttpStatus, ending_by, forbidden_for_now, with_headers};
+use crate::calls::layer::{Classify, HttpStatus, REJECTED, ending_by, forbidden_for_now, with_headers};
 use crate::calls::permit::OwnedPermit;
 use crate::client::circuit::Circuit;
 use crate::outcome::classified::Classified;
 use crate::outcome::ending::{CallOutcome, Ending};
-use crate::outcome::facts::is_known_code;
+use crate::outcome::facts::{debug_text, is_known_code};
 use crate::outcome::failure::Failure;
 use crate::types::call_error::CallError;
+
+/// Enough for the URL and the status of nearly all responses, and for a whole head.
+const START_BYTES: usize = 256;
+const MAX_HEAD_BYTES: usize = 256 * 1024;
+/// The headers that change what a response means.
+const HEADERS: [&str; 4] = [REJECTED, "retry-after", "retry-after-ms", "date"];
 
 /// See [`HttpStatus::with_headers`].
 #[derive(Clone, Copy, Debug)]
@@ -77,10 +85,44 @@ impl HttpStatus {
 /// The end of a call with this response.
 pub(crate) fn ending_of_response(status: StatusCode, headers: &HeaderMap, codes: &[String]) -> Ending {
     match HttpStatus::failure_of(status, headers, codes) {
+        Some(_) if headers.contains_key(REJECTED) => Ending::Ignored,
         Some(failure) => Ending::Failure(failure),
         None if status.is_client_error() => Ending::ClientError(status.as_u16()),
         None => Ending::Success,
     }
+}
+
+/// The end of a call that has returned this value. Only `Debug` shows the head of a response in
+/// generic code, and of every version of reqwest without a dependency on one.
+#[inline]
+pub(crate) fn ending_of_value<T: Debug>(value: &T) -> Ending {
+    let name = type_name::<T>();
+    let is_response = name.starts_with("http::response::Response<")
+        || (name.starts_with("reqwest::") && name.ends_with("::Response"));
+    (is_response.then(|| of_debug(value)).flatten()).unwrap_or(Ending::Success)
+}
+
+/// Reads `Response { url: "..", status: 503, headers: {"retry-after": "2"} }`. A URL has no spaces,
+/// and a quote in a header or a body is escaped.
+fn of_debug(response: &dyn Debug) -> Option<Ending> {
+    let status_in = |text: &str| {
+        text.split_once(" status: ")?
+            .1
+            .get(..3)?
+            .parse::<StatusCode>()
+            .ok()
+    };
+    if status_in(&debug_text(response, START_BYTES)).is_some_and(|status| status.as_u16() < 400) {
+        return Some(Ending::Success);
+    }
+    let (head, mut headers) = (debug_text(response, MAX_HEAD_BYTES), HeaderMap::new());
+    for name in HEADERS {
+        let rest = head.split_once(&format!("\"{name}\": \"")).map(|(_, rest)| rest);
+        if let Some(value) = rest.and_then(|rest| rest.split('"').next()?.parse::<HeaderValue>().ok()) {
+            headers.insert(name, value);
+        }
+    }
+    Some(ending_of_response(status_in(&head)?, &headers, &[]))
 }
 
 impl OwnedPermit {
@@ -99,7 +141,7 @@ where
 {
     fn classify(&self, result: Result<&R, &E>) -> Classified {
         match result {
-            Ok(response) => HttpStatus::of((self.status)(response)),
+            Ok(response) => HttpStatus::of_response((self.status)(response), (self.headers)(response)),
             Err(error) => Classified::from_error(error),
         }
     }

@@ -1,6 +1,6 @@
 //! Guarded calls: asks for permission, makes the call, and reports its outcome.
 
-use std::fmt::Display;
+use std::fmt::{Debug, Display};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -20,18 +20,19 @@ impl Circuit {
     /// Errors such as `anyhow::Error` add their causes to their text; for others use
     /// [`Classified::from_result`].
     ///
-    /// It cannot see the status of a returned HTTP response, because `T` can be any type. Use
-    /// `#[circuit_breaker]` or the classifier `HttpStatus` for that.
+    /// A returned response of the crates `http` and reqwest counts by its status, as with
+    /// `#[circuit_breaker]`. The status of a response and the code of an error are read from
+    /// `Debug`. For types without it, use [`Circuit::call_with`].
     ///
     /// # Errors
     /// [`CallError::Inner`] if the call was made and failed. After every other error it was not
     /// made.
     pub async fn call<T, E>(&self, work: impl Future<Output = Result<T, E>>) -> Result<T, CallError<E>>
     where
-        E: Display,
+        T: Debug,
+        E: Display + Debug,
     {
-        unseen::warn_of_response::<T>(self);
-        self.call_with(work, |result| Classified::of(result.as_ref()))
+        self.call_and_complete(None, work, |result| unseen::ending_of(result.as_ref()))
             .await
     }
 
@@ -43,8 +44,8 @@ impl Circuit {
     /// - A call that panics or is dropped before it has a result counts as ignored. If it was a
     ///   probe, the next caller can get its slot at once, and need not wait for the policy's
     ///   `probe_timeout`.
-    /// - A call that is dropped long after calls normally end, while none succeeds, is a timeout:
-    ///   see [`ClientBuilder::drop_limit`](crate::ClientBuilder::drop_limit).
+    /// - If calls keep being dropped after the same wait, the client throttles them: see
+    ///   [`ClientBuilder::drop_limit`](crate::ClientBuilder::drop_limit).
     /// - A timeout counts as ignored if the call has lost over a tenth of its time by a wait for
     ///   the cluster, or over half of it by that and by stalls of the process or of its runtime.
     /// - A guarded call inside a probe of the same circuit, in the same task, needs no permit. Its

@@ -31,6 +31,9 @@ use crate::outcome::origin::Origin;
 use crate::outcome::{class, reason, retry_after, type_reason, url_secrets};
 use crate::types::call_error::{CallError, NotMade};
 
+/// The header with which `brama proxy` marks a request that it has not sent.
+pub(crate) const REJECTED: &str = "brama-rejected";
+
 /// Decides what the result of a call means for its circuit: for services, and for
 /// [`Circuit::call_classified`]. Closures implement it too.
 pub trait Classify<R, E> {
@@ -117,7 +120,7 @@ impl<R, E: Display> Classify<R, E> for ErrorIsFailure {
 impl<B, E: Display> Classify<http::Response<B>, E> for HttpStatus {
     fn classify(&self, result: Result<&http::Response<B>, &E>) -> Classified {
         match result {
-            Ok(response) => Self::of(response.status()),
+            Ok(response) => Self::of_response(response.status(), response.headers()),
             Err(error) => Classified::of_text(error),
         }
     }
@@ -175,6 +178,14 @@ impl HttpStatus {
         move |result| match result {
             Ok(response) => Self::of(status(response)),
             Err(error) => Classified::from_error(error),
+        }
+    }
+
+    /// As [`HttpStatus::of`]. The rejection by a proxy of Brama says nothing about the dependency.
+    pub(crate) fn of_response(status: http::StatusCode, headers: &http::HeaderMap) -> Classified {
+        match status.is_server_error() && headers.contains_key(REJECTED) {
+            true => Classified::Ignore,
+            false => Self::of(status),
         }
     }
 

@@ -62,9 +62,8 @@ impl Circuit {
 }
 
 fn ready_in(cached: &CachedCircuit) -> Duration {
-    match cached.admit_if_closed() {
-        // The key of such a call is stored nowhere.
-        Some(_) => Duration::ZERO,
-        None => cached.change(|gate, now| gate.ready_in(now)),
+    match cached.has_fast_path() {
+        true => Duration::ZERO,
+        false => cached.change(|gate, now| gate.ready_in(now)),
     }
 }

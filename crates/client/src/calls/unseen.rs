@@ -1,10 +1,13 @@
-//! Notices a guarded call that returns a value whose outcome the client cannot see.
+//! Judges the result of a call without a classifier, and notices a value whose outcome the client
+//! cannot see.
 
 use std::any::type_name;
+use std::fmt::{Debug, Display};
 
 use crate::calls::running::Admitted;
-use crate::client::circuit::Circuit;
+use crate::outcome::classified::Classified;
 use crate::outcome::ending::Ending;
+use crate::outcome::facts;
 use crate::session::cache::CachedCircuit;
 
 /// How a call ends that has returned a `T`. An opened stream is a success, and a query that has not
@@ -37,15 +40,21 @@ pub(crate) fn check<T>(permit: &mut impl Admitted, ending: Ending) -> Ending {
     }
 }
 
-/// For a call without a classifier. Safe code can learn the name of any `T`, but not its status.
+/// How a call without a classifier ends. Generic code can read a value only through `Debug`.
 #[inline]
-pub(crate) fn warn_of_response<T>(circuit: &Circuit) {
-    let name = type_name::<T>();
-    let is_response = name.starts_with("http::response::Response<")
-        || (name.starts_with("reqwest::") && name.ends_with("::Response"));
-    if is_response && let Ok(cached) = circuit.cached() {
-        let problem = "an HTTP response and counts as a success, whatever its status; use `HttpStatus`";
-        warn(cached, name, problem);
+pub(crate) fn ending_of<T: Debug, E: Display + Debug>(result: Result<&T, &E>) -> Ending {
+    match result {
+        #[cfg(feature = "tower")]
+        Ok(value) => crate::calls::classified::ending_of_value(value),
+        #[cfg(not(feature = "tower"))]
+        Ok(_) => Ending::Success,
+        Err(error) => {
+            let classified = Classified::of_text(error);
+            if let Classified::Failure(text) = &classified {
+                facts::remember(error, text);
+            }
+            classified.ending_of(&result.map(drop))
+        }
     }
 }
 

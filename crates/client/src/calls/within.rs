@@ -1,10 +1,10 @@
 //! Calls with a time limit.
 
-use std::fmt::Display;
+use std::fmt::{Debug, Display};
 use std::time::Duration;
 
+use crate::calls::unseen;
 use crate::client::circuit::Circuit;
-use crate::outcome::classified::Classified;
 use crate::outcome::ending::Ending;
 use crate::outcome::failure::Failure;
 use crate::types::call_error::{CallError, NotMade};
@@ -77,7 +77,8 @@ impl Circuit {
         work: impl Future<Output = Result<T, E>>,
     ) -> Result<T, CallError<WithinError<E>>>
     where
-        E: Display,
+        T: Debug,
+        E: Display + Debug,
     {
         let work = async {
             match within(limit, work).await {
@@ -86,11 +87,10 @@ impl Circuit {
             }
         };
         let ending = |result: &Result<T, WithinError<E>>| match result {
-            Ok(_) => Ending::Success,
+            Ok(value) => unseen::ending_of::<T, E>(Ok(value)),
             Err(WithinError::Elapsed(elapsed)) => Ending::Failure(Failure::new(elapsed.to_string())),
-            Err(WithinError::Inner(error)) => Classified::of_text(error).ending_of(&Err::<(), _>(error)),
+            Err(WithinError::Inner(error)) => unseen::ending_of::<T, E>(Err(error)),
         };
-        crate::calls::unseen::warn_of_response::<T>(self);
         self.call_and_complete(Some(limit), work, ending).await
     }
 }

@@ -141,9 +141,9 @@ impl ClientBuilder {
     /// A guarded call that is dropped after this time counts as a timeout, and before it as
     /// ignored. A call is dropped by a timeout around it, or by a server whose caller has left.
     ///
-    /// Without this setting, a dropped call is a timeout if it has run for over 250 ms while no
-    /// call has succeeded. It must also have run for over twice the longest recent success, or as
-    /// long as an earlier dropped call. Calls that are dropped together count once.
+    /// Without this setting, a dropped call is always ignored. If five in a row are dropped after
+    /// the same wait and none is answered, the client admits only one call per wait, and at least
+    /// one every 2 s. Any answer ends that.
     ///
     /// [`Circuit::set_drop_limit`](crate::Circuit::set_drop_limit) sets it for one circuit. Calls
     /// of circuits with this setting take a little longer, because they read a clock.

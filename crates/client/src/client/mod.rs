@@ -265,7 +265,9 @@ impl Client {
     /// does not wait.
     pub async fn close(self) -> bool {
         self.parts.closed.cancel();
-        self.parts.registry.change_all(|gate, now| gate.close(now));
+        self.parts
+            .registry
+            .change_all(|gate, now| gate.return_spare_permit(now));
         let is_flushed = tokio::select! {
             biased;
             flushed = self.flush() => flushed.is_ok(),

@@ -69,10 +69,14 @@ pub enum RejectionCause {
     Hold,
     /// This client decides without the cluster.
     Offline,
+    /// The last calls of this client were all cancelled after the same wait, so it admits only one
+    /// per wait.
+    Unanswered,
 }
 
 impl RejectionCause {
-    /// `open`, `half_open`, `forced`, `suspended`, `shedding`, `ramp`, `hold` or `offline`.
+    /// `open`, `half_open`, `forced`, `suspended`, `shedding`, `ramp`, `hold`, `offline` or
+    /// `unanswered`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Open => "open",
@@ -83,6 +87,7 @@ impl RejectionCause {
             Self::Ramp => "ramp",
             Self::Hold => "hold",
             Self::Offline => "offline",
+            Self::Unanswered => "unanswered",
         }
     }
 
@@ -98,6 +103,10 @@ impl RejectionCause {
             Self::Shedding => shedding_reason.unwrap_or_default(),
             Self::Hold => "the calls of this client have failed, and the cluster has not answered yet",
             Self::Offline => "this client decides without the cluster",
+            Self::Unanswered => {
+                "the last calls of this client were cancelled after the same wait, without an answer; \
+                 if they are long polls, exempt the circuit with `brama mode NAME forced_closed`"
+            }
         }
     }
 }

@@ -67,6 +67,7 @@ async fn calls_inside_a_probe_share_its_permit() {
     );
 }
 
+#[derive(Debug)]
 struct Unprintable(bool);
 
 impl fmt::Display for Unprintable {

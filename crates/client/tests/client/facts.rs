@@ -118,7 +118,10 @@ async fn a_returned_stream_causes_one_warning() {
         circuit.register(Policy::new()).await.unwrap();
         for _ in 0..2 {
             let stream = circuit
-                .call(async { Ok::<_, &str>(futures::stream::iter([1]).boxed()) })
+                .call_with(
+                    async { Ok::<_, &str>(futures::stream::iter([1]).boxed()) },
+                    |_| Classified::Success,
+                )
                 .await
                 .unwrap();
             circuit
@@ -131,16 +134,17 @@ async fn a_returned_stream_causes_one_warning() {
 }
 
 #[tokio::test]
-async fn a_response_causes_one_warning_unless_it_has_a_classifier() {
-    let warnings = Warnings::default();
-    let _log = tracing::subscriber::set_default(tracing_subscriber::registry().with(warnings.clone()));
+async fn a_plain_call_judges_a_response_by_its_status() {
     let client = Client::builder().standalone(true).connect_lazy().unwrap();
     let circuit = client.circuit("bank");
-    let work = async || Ok::<_, std::io::Error>(http::Response::new(()));
-    circuit.call_classified(work(), HttpStatus).await.unwrap();
-    assert_eq!(warnings.0.load(Relaxed), 0);
-    for _ in 0..2 {
-        circuit.call(work()).await.unwrap();
-        assert_eq!(warnings.0.load(Relaxed), 1);
+    circuit.register(Policy::new()).await.unwrap();
+    for (status, header) in [(200, "a"), (404, "a"), (500, "a"), (503, "brama-rejected")] {
+        let response = http::Response::builder().status(status).header(header, "open");
+        circuit
+            .call(async { response.body("status: 503") })
+            .await
+            .unwrap();
     }
+    let totals = circuit.status().await.unwrap().totals;
+    assert_eq!((totals.failures, totals.ignored), (1, 1));
 }

@@ -128,13 +128,14 @@ async fn the_own_rule_of_a_program_wins() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_offline_breaker_of_an_adaptive_circuit_counts_no_wrong_request() {
+async fn the_offline_breaker_counts_no_wrong_request() {
     let adaptive = || Policy::new().adaptive(true);
     let duplicate = "duplicate key value violates unique constraint \"orders_pkey\"";
     for (policy, error, opens) in [
         (adaptive(), "404 Not Found", false),
         (adaptive(), duplicate, false),
-        (adaptive(), "401 Unauthorized", true),
+        (adaptive(), "401 Unauthorized", false),
+        (adaptive(), "401 Unauthorized: invalid_api_key", true),
         (adaptive(), "429 Too Many Requests", true),
         (adaptive(), "500 Internal Server Error", true),
         (
@@ -142,7 +143,7 @@ async fn the_offline_breaker_of_an_adaptive_circuit_counts_no_wrong_request() {
             "404 Not Found",
             true,
         ),
-        (Policy::new(), "404 Not Found", true),
+        (Policy::new(), "404 Not Found", false),
     ] {
         let client = Client::builder().standalone(true).connect_lazy().unwrap();
         let circuit = client.circuit("orders");

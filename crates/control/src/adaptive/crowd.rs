@@ -7,6 +7,9 @@
 //!   several times its usual rate.
 //! - *Greedy* clients ask for many times what the dependency serves, as when they repeat each
 //!   rejected call at once. The *quiet* clients of their services are spared.
+//!
+//! In both cases, a service begins to yield only if it alone asks for more than the limit. Below
+//! that, a rise of its demand can as well be the start of a busy day.
 
 use std::collections::BTreeMap;
 
@@ -17,6 +20,9 @@ use crate::tuning::OUTLIER;
 
 /// A service surges from this multiple of its usual rate on. A busy hour is no surge.
 const SURGE_FACTOR: f64 = 3.0;
+/// Calls come at random times, and the limit varies too. So a surge must exceed the limit by this
+/// many standard deviations of the calls of a second.
+const CHANCE_DEVIATIONS: f64 = 2.5;
 /// A surging service leaves the others at most this multiple of their usual rate. It does not yield
 /// if that rate is this multiple of the limit.
 const OTHERS_GROWTH: f64 = 2.0;
@@ -105,6 +111,11 @@ impl<'a> Search<'a, '_> {
         (greedy.filter(leaves_others)).or_else(|| self.surging().filter(leaves_others))
     }
 
+    /// Whether the applied decision lets this service yield.
+    fn yields(&self, service: &str) -> bool {
+        (self.last).is_some_and(|last| last.services.iter().any(|other| other == service))
+    }
+
     /// The rates of the clients of each service, the highest first.
     fn rates(&self) -> BTreeMap<&'a str, Vec<f64>> {
         let mut rates = BTreeMap::<_, Vec<f64>>::new();
@@ -133,7 +144,9 @@ impl<'a> Search<'a, '_> {
             (rates.get(name)).is_some_and(|rates| rates[rates.len() / 2] >= QUIET_PEAK * typical)
         };
         // One of a few quiet clients can seem busy by chance, but not as busy as the crowd.
-        let greedy = (rates.iter()).filter(|(name, rates)| rates[0] >= typical || is_mostly_greedy(name));
+        let greedy = (rates.iter())
+            .filter(|(name, rates)| rates[0] >= typical || is_mostly_greedy(name))
+            .filter(|(name, rates)| self.weight * rates.iter().sum::<f64>() > self.rate || self.yields(name));
         let mut crowd = Crowd {
             services: greedy.map(|(name, _)| *name).collect(),
             spared: Vec::new(),
@@ -165,9 +178,11 @@ impl<'a> Search<'a, '_> {
         let asked = self.weight * own.iter().sum::<f64>();
         let of_all = self.weight * self.callers.iter().map(|caller| caller.rate).sum::<f64>();
         let usual = self.usual.rate(|other| other == name);
-        let surges = 2.0 * asked > of_all && usual.is_some_and(|usual| asked > SURGE_FACTOR * usual);
+        let surges = asked > self.rate + CHANCE_DEVIATIONS * self.rate.sqrt()
+            && 2.0 * asked > of_all
+            && usual.is_some_and(|usual| asked > SURGE_FACTOR * usual);
         // A job that obeys the time to retry asks for little more than it gets.
-        let yields = (self.last).is_some_and(|last| last.services.iter().any(|other| other == name));
+        let yields = self.yields(name);
         // The others can be a job that is owed nothing: a new one, or one that is too large itself.
         let part = |(own, others): (f64, f64)| {
             if others > OTHERS_GROWTH * self.rate {

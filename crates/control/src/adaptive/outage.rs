@@ -195,7 +195,7 @@ impl Outage {
         match self.search {
             _ if !calls.is_late && all.successes + all.failures > 0 => {
                 self.on_outcomes(self.failure_evidence(details, new, at), at);
-                self.has_answer |= all.successes + details.invalid > 0;
+                self.has_answer |= all.successes + calls.wrong.failures > 0;
             }
             Search::Trickle { cancelled } if cancelled.are_many() => self.begin_round(0, at),
             Search::Rotation { skipped_rounds }

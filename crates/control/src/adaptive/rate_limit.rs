@@ -49,7 +49,7 @@ pub(super) struct RateLimit {
 impl RateLimit {
     /// Counts the calls of a report.
     pub(super) fn count(&mut self, calls: &ReportedCalls, details: &AdaptiveCalls, at: ClusterTime) {
-        if calls.summary.failures > details.invalid {
+        if calls.summary.failures > calls.wrong.failures {
             let ms = details
                 .retry_after_ms
                 .clamp(*CURRENT_MS.start(), *CURRENT_MS.end());
@@ -63,7 +63,7 @@ impl RateLimit {
             self.run = 0;
             self.stated = Default::default();
         }
-        let failures = all.failures.saturating_sub(details.invalid) as f64;
+        let failures = all.failures.saturating_sub(calls.wrong.failures) as f64;
         if failures > 0.0 {
             let weight = 1.0 - FAILURE_DECAY.powf(failures);
             let share = (details.rate_limited as f64 / failures).min(1.0);

@@ -34,7 +34,14 @@ pub(super) struct RefusedRun {
 
 impl RefusedRun {
     /// Counts a report with the calls of one client between `from` and `at`.
-    pub(super) fn count(&mut self, new: &Tally, details: &AdaptiveCalls, from: ClusterTime, at: ClusterTime) {
+    pub(super) fn count(
+        &mut self,
+        new: &Tally,
+        wrong: u64,
+        details: &AdaptiveCalls,
+        from: ClusterTime,
+        at: ClusterTime,
+    ) {
         let refusals = new.failures - new.throttled - details.timeouts as f64;
         if self.refusals == 0.0 || self.accepted >= self.accepted_by_chance() {
             *self = Self {
@@ -44,7 +51,7 @@ impl RefusedRun {
                 accepted: 0.0,
             };
         } else if from >= self.since {
-            self.accepted = (self.accepted + new.successes + details.invalid as f64 + new.begun).max(0.0);
+            self.accepted = (self.accepted + new.successes + wrong as f64 + new.begun).max(0.0);
             if refusals > 0.0 {
                 self.refused_at = at;
                 self.refusals += refusals;

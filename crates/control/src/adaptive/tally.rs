@@ -91,9 +91,9 @@ impl Tally {
         new.begun = begun;
         if !calls.is_late {
             new.successes = all.successes as f64;
-            new.failures = all.failures.saturating_sub(details.invalid) as f64;
+            new.failures = all.failures.saturating_sub(calls.wrong.failures) as f64;
             new.throttled = details.throttled as f64;
-            new.ignored += details.invalid as f64;
+            new.ignored += calls.wrong.failures as f64;
         }
         new
     }

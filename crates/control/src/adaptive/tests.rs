@@ -101,10 +101,6 @@ impl Bench {
             calls_per_sample: 1.0,
             timeouts: (call == TimedOut).into(),
             throttled: (call == Throttled).into(),
-            invalid: 0,
-            routine: 0,
-            spared: 0,
-            wrong_responses: None,
             slow_ms: 500,
         };
         let calls = ReportedCalls {
@@ -122,6 +118,8 @@ impl Bench {
             failure_status: None,
             window: None,
             window_per_client: false,
+            wrong: Default::default(),
+            unanswered: None,
             adaptive: Some(details),
         };
         let (load, new) = (&mut self.loads[client], Tally::of(&calls, &details, 0.0, gap));

@@ -205,7 +205,7 @@ impl Calls {
             None => (1.0, all.successes, all.failures),
         };
         let part = |count: u64| failures as f64 * (count as f64 / all.failures.max(1) as f64).min(1.0);
-        let failures = failures as f64 - part(details.invalid);
+        let failures = failures as f64 - part(calls.wrong.failures);
         let mut new = Self {
             samples: successes as f64 + failures,
             successes: weight * successes as f64,

@@ -11,8 +11,6 @@ use crate::verdict::Verdict;
 /// Above this usual failure rate, most calls fail anyway. The few successes can then be those of
 /// slow calls from before the outage, so the rate is not trusted to explain a run.
 const MAX_TRUSTED_FAILURE_RATE: f64 = 0.5;
-/// The longest open period that a doubtful opening may have, in milliseconds.
-const CHEAP_PERIOD_MS: u64 = 5000;
 
 /// What ends the wait of a circuit whose run of failures has reached its limit.
 enum RunCase {
@@ -32,17 +30,6 @@ enum RunCase {
 impl Evaluation<'_> {
     /// Opens a closed circuit, dismisses the rule that it waits for, or lets it wait.
     pub(crate) fn evaluate_opening(&mut self) {
-        let onset = self
-            .table
-            .onset
-            .as_ref()
-            .filter(|_| !self.circuit.policy.adaptive);
-        if let Some(rule) = onset.and_then(|onset| onset.outage(self.table.run.counted, self.now))
-            && self.is_opening_cheap()
-        {
-            // The decision names its rule, so it holds although a success has ended the wait.
-            return self.open(Some(rule.clone()), Rule::RuleMet);
-        }
         match &self.circuit.waiting {
             Some(waiting) => match waiting.rule.kind {
                 RuleKind::MaxAttempts | RuleKind::ClassAttempts => self.evaluate_run(waiting),
@@ -219,13 +206,6 @@ impl Evaluation<'_> {
         ];
         let reason = by.with(figures.into_iter().flatten().chain(fleet));
         self.act(Action::Open { rule, period_ms }, reason);
-    }
-
-    /// Whether a wrong opening costs only seconds. A sudden failure of half of all calls looks like
-    /// the onset of an outage, and breakers in the processes would go on serving for a while.
-    fn is_opening_cheap(&self) -> bool {
-        let period_ms = self.circuit.policy.opening_ms(1);
-        period_ms.is_some_and(|ms| ms <= CHEAP_PERIOD_MS) || self.has_short_periods()
     }
 
     fn has_short_periods(&self) -> bool {

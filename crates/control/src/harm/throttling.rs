@@ -45,7 +45,7 @@ impl Refusals {
         at: ClusterTime,
     ) {
         let summary = &calls.summary;
-        let has_other_failures = summary.failures > details.rate_limited.saturating_add(details.invalid);
+        let has_other_failures = summary.failures > details.rate_limited.saturating_add(calls.wrong.failures);
         let is_refused = details.rate_limited > 0 && summary.trailing_failures > 0;
         if !calls.is_late && (summary.successes > 0 || (has_other_failures && !is_refused)) {
             *refusals = None;

@@ -1,5 +1,5 @@
-//! Makes an incident of an adaptive circuit that had regular successes, and now gets only wrong
-//! requests, as after the retirement of a model. All calls still pass.
+//! Makes an incident of a fleet or a service that had regular successes, and now gets only wrong
+//! requests, as after the retirement of a model or with a revoked key. All calls still pass.
 //!
 //! A routine answer, such as a missing row, shows that the dependency works. So it ends a run of
 //! wrong requests as a success does, but it is no regular success.
@@ -7,14 +7,14 @@
 //! A response with a 4xx that its caller has got is a success for all other rules. Here it is a
 //! wrong request, and no success.
 
-use brama_core::ClusterTime;
 use brama_core::controller::decision::Action;
 use brama_core::controller::memory::{UsualAnswers, WrongRun};
-use brama_core::controller::observation::{AdaptiveCalls, Observation, ReportedCalls};
+use brama_core::controller::observation::{Observation, ReportedCalls};
 use brama_core::event::incident::{Ending, Incident, Trigger};
 use brama_core::limits::SESSION_IDLE_MS;
 use brama_core::machine::ControlledCircuit;
 use brama_core::types::stalls::Stalls;
+use brama_core::{ClusterTime, Name};
 
 use super::{PAUSE_MS, STORED_TOLERANCE_MS, silence_ms};
 use crate::evaluation::Evaluation;
@@ -42,8 +42,8 @@ const STORED_SHARE_CHANGE: f32 = 2.0;
 /// wrong requests. A pager then takes both incidents as one.
 const AFTER_OUTAGE_MS: u64 = 10_000;
 
-/// The successes and the wrong requests of one circuit.
-#[derive(Debug, Default)]
+/// The successes and the wrong requests of a fleet, or of one of its services.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct WrongRequests {
     /// The successes before the current run.
     successes: f32,
@@ -100,7 +100,7 @@ enum EndCase {
 }
 
 /// The wrong requests since the last success or routine answer.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Run {
     count: u64,
     /// The time in which they came, in milliseconds. A pause counts as [`PAUSE_MS`].
@@ -204,6 +204,11 @@ impl WrongRequests {
         size_of::<Self>() + self.run.as_deref().map_or(0, size_of_val)
     }
 
+    /// When a report last had a success or a wrong request.
+    pub(super) fn active_at(&self) -> ClusterTime {
+        (self.run.as_ref()).map_or(self.succeeded_at, |run| run.last_at)
+    }
+
     pub(crate) fn has_regular_successes(&self) -> bool {
         self.history == History::Regular
     }
@@ -212,7 +217,6 @@ impl WrongRequests {
     pub(crate) fn count(
         &mut self,
         calls: &ReportedCalls,
-        details: &AdaptiveCalls,
         stalls: &Stalls,
         tuning: &Tuning,
         &Observation { at, generation, .. }: &Observation,
@@ -220,10 +224,10 @@ impl WrongRequests {
         if Some(at) < self.restored_until {
             return false;
         }
-        let returned = details.wrong_responses.map_or(0, |wrong| wrong.count);
+        let returned = calls.wrong.responses.map_or(0, |wrong| wrong.count);
         let successes = calls.summary.successes.saturating_sub(returned);
-        let wrong = (details.invalid.saturating_sub(details.routine)).saturating_add(returned);
-        if successes > 0 || details.routine > 0 {
+        let wrong = (calls.wrong.failures.saturating_sub(calls.wrong.routine)).saturating_add(returned);
+        if successes > 0 || calls.wrong.routine > 0 {
             if !calls.is_late {
                 self.answered_in = Some(generation);
             }
@@ -248,7 +252,7 @@ impl WrongRequests {
             (run.count, run.active_ms, run.longest_pause_ms, gap_ms) = (0, 0, 0, 0);
         }
         run.count = run.count.saturating_add(wrong);
-        run.status = details.wrong_responses.map(|wrong| wrong.status).or(run.status);
+        run.status = calls.wrong.responses.map(|wrong| wrong.status).or(run.status);
         run.active_ms += gap_ms.min(PAUSE_MS);
         if calls.is_probe {
             run.active_ms = run.active_ms.max(INCIDENT_AFTER_MS - AFTER_OUTAGE_MS);
@@ -296,23 +300,26 @@ impl WrongRequests {
     }
 
     /// Begins or ends the incident of wrong requests, or confirms the recovery from an outage.
-    pub(crate) fn evaluate(&mut self, evaluation: &mut Evaluation) {
+    /// `service`: the one whose calls these are, or `None` for the fleet.
+    pub(crate) fn evaluate(&mut self, service: Option<&Name>, evaluation: &mut Evaluation) {
         let circuit = evaluation.circuit;
-        let own =
-            (circuit.incident).filter(|incident| matches!(incident.trigger, Trigger::WrongRequests { .. }));
-        self.is_awaited = own.is_some() || circuit.needs_success;
+        let own = circuit.incident.filter(|incident| {
+            matches!(incident.trigger, Trigger::WrongRequests { .. }) && incident.service.as_ref() == service
+        });
+        let needs_success = circuit.needs_success && service.is_none();
+        self.is_awaited = own.is_some() || needs_success;
         if let Some(incident) = own {
             self.evaluate_end(incident, evaluation);
-        } else if circuit.needs_success {
+        } else if needs_success {
             if self.is_answered(circuit) && circuit.shed.is_none_or(|(shed, _)| !shed.is_stopped) {
                 evaluation.act(Action::ConfirmRecovery, Rule::Recovery.with([]));
             }
         } else if evaluation.is_free_of_incidents() {
-            self.evaluate_start(evaluation);
+            self.evaluate_start(service, evaluation);
         }
     }
 
-    fn evaluate_start(&mut self, evaluation: &mut Evaluation) {
+    fn evaluate_start(&mut self, service: Option<&Name>, evaluation: &mut Evaluation) {
         let Some(run) = self.run.as_deref_mut() else {
             return;
         };
@@ -328,7 +335,10 @@ impl WrongRequests {
         }
         // One replica can send wrong requests while the others only call seldom.
         let is_served = |client: &Client| client.run.is_none() && client.success_status.is_none();
-        if only_client.is_some() && evaluation.healthy().any(|(_, client)| is_served(client)) {
+        if service.is_none()
+            && only_client.is_some()
+            && evaluation.healthy().any(|(_, client)| is_served(client))
+        {
             return;
         }
         let inputs = [
@@ -338,14 +348,15 @@ impl WrongRequests {
         ];
         let action = Action::BeginIncident {
             trigger: Trigger::WrongRequests { count },
-            service: None,
+            service: service.cloned(),
             status,
         };
         evaluation.act(action, Rule::OnlyWrongRequests.with(inputs));
     }
 
     fn evaluate_end(&mut self, incident: &Incident, evaluation: &mut Evaluation) {
-        let has_success = evaluation.circuit.last_success_at > Some(incident.started_at);
+        let has_success =
+            incident.service.is_none() && evaluation.circuit.last_success_at > Some(incident.started_at);
         let verdict = if has_success || (self.is_answered(evaluation.circuit) && self.run.is_none()) {
             Verdict::Met(EndCase::Answered)
         } else {
@@ -357,7 +368,7 @@ impl WrongRequests {
                 })
             });
             run.has_paged = true;
-            run.silence(evaluation)
+            run.silence(incident.service.is_none(), evaluation)
         };
         match verdict {
             Verdict::Met(EndCase::Answered) => {
@@ -374,10 +385,11 @@ impl WrongRequests {
 }
 
 impl Run {
-    /// Met when no call has failed for so long that the incident of this run ends.
-    fn silence(&self, evaluation: &Evaluation) -> Verdict<EndCase> {
+    /// Met when no call has failed for so long that the incident of this run ends. The failures of
+    /// other services do not prolong the incident of one.
+    fn silence(&self, is_of_fleet: bool, evaluation: &Evaluation) -> Verdict<EndCase> {
         let ms = silence_ms(self.longest_pause_ms);
-        let failures = evaluation.clients().map(|(_, client)| client.failed_at);
+        let failures = (evaluation.clients().filter(|_| is_of_fleet)).map(|(_, client)| client.failed_at);
         let ends_at = evaluation.silence_ends(failures.fold(self.last_at, ClusterTime::max), ms);
         evaluation.met_from(ends_at).map(|()| EndCase::Silence { ms })
     }

@@ -12,7 +12,7 @@ const UNUSUAL_RUN_FACTOR: f64 = 3.0;
 const RECENT_CALLS: f64 = 5.0;
 /// The recent share of failures above which the failure rate has a [`Spike`]. The lasting average
 /// would follow such a change too slowly.
-pub(super) const SPIKE_SHARE: f64 = 0.25;
+const SPIKE_SHARE: f64 = 0.25;
 
 /// Two moving averages: `rate = (rate * memory + failures) / (memory + failures + successes)`.
 #[derive(Debug, Default)]
@@ -84,10 +84,6 @@ impl FailureRate {
     /// together, so their runs are longer than the failure rate predicts.
     pub(crate) fn is_unusual(&self, failures: f64) -> bool {
         failures > UNUSUAL_RUN_FACTOR * self.longest
-    }
-
-    pub(super) fn has_spike(&self) -> bool {
-        !matches!(self.spike, Spike::Absent)
     }
 
     /// The estimate that explains more failures.

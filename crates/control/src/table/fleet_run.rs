@@ -13,8 +13,6 @@ pub(crate) struct FleetRun {
     pub(crate) is_sampled: bool,
     /// The part of `counted` that comes from proven clients and from the plain API.
     pub(crate) proven: u64,
-    /// The clients whose failures are in `counted`.
-    pub(super) witnesses: usize,
     /// All failures, also of suspended clients and of calls that were not sampled.
     pub(crate) failures: u64,
     /// When `failures` reached the limit of their rule.

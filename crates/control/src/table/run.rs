@@ -15,7 +15,7 @@ pub(crate) struct Run {
     pub(crate) failures: u64,
     /// The failures of each class that has a rule of its own, and of all others (`None`).
     by_class: Vec<(Option<Name>, u64)>,
-    /// With `adaptive`: the failures that answer a wrong request, such as a 404.
+    /// The failures that answer a wrong request, such as a 404.
     pub(crate) invalid: u64,
     /// With `adaptive`: the failures that a rate limit has refused.
     pub(crate) rate_limited: u64,
@@ -61,7 +61,7 @@ impl StrayCalls {
 }
 
 /// The rule that a run of this length meets, whose last failures are those of `calls`.
-pub(super) fn run_rule(calls: &ReportedCalls, length: u64) -> DecidingRule {
+fn run_rule(calls: &ReportedCalls, length: u64) -> DecidingRule {
     DecidingRule {
         kind: (calls.class.as_ref()).map_or(RuleKind::MaxAttempts, |_| RuleKind::ClassAttempts),
         class: calls.class.clone(),
@@ -85,7 +85,7 @@ impl Run {
     /// Adds the last failures of a report.
     pub(super) fn count(&mut self, calls: &ReportedCalls, at: ClusterTime) {
         let added = calls.summary.trailing_failures;
-        let invalid = calls.adaptive.map_or(0, |details| details.invalid.min(added));
+        let invalid = calls.wrong.failures.min(added);
         self.failures = self.failures.saturating_add(added);
         self.invalid = self.invalid.saturating_add(invalid);
         self.ends_invalid = invalid == added;
@@ -106,8 +106,7 @@ impl Run {
 
     /// Adds the last failures of a report to their class. Returns the failures of that class.
     fn count_class(&mut self, calls: &ReportedCalls) -> u64 {
-        let spared = calls.adaptive.map_or(0, |details| details.spared);
-        let added = calls.summary.trailing_failures.saturating_sub(spared);
+        let added = calls.summary.trailing_failures.saturating_sub(calls.wrong.spared);
         let known = self.by_class.iter().position(|(class, _)| *class == calls.class);
         let earlier = known.map_or(0, |index| self.by_class.remove(index).1);
         let length = earlier.saturating_add(added);

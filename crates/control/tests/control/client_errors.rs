@@ -1,8 +1,10 @@
-//! Successes that were responses with a 4xx: they page, stop nobody, and blame no replica.
+//! Answers with a 4xx, returned or raised: they page, stop nobody, and blame no replica.
 
 use brama_core::FeatureLevel;
 use brama_core::event::incident::Ending;
 use brama_core::policy::{ClassRule, Policy};
+
+use brama_core::report::meaning::Facts;
 
 use crate::fleet::Fleet;
 
@@ -132,10 +134,7 @@ fn a_client_that_fails_with_the_status_of_all_is_not_suspended() {
             (vec![], rejected)
         );
         let rules: Vec<_> = fleet.incidents().iter().map(|each| each.trigger.name()).collect();
-        assert_eq!(
-            rules,
-            &["wrong_requests"][..usize::from(fleet.status().policy.adaptive)]
-        );
+        assert_eq!(rules, ["wrong_requests"]);
     }
 }
 
@@ -154,5 +153,70 @@ fn a_client_with_a_fault_of_its_own_stays_suspended() {
             [1],
             "{class}"
         );
+    }
+}
+
+/// A fleet whose failures are errors with this status and code.
+fn raising(policy: Policy, status: &'static str, code: Option<&str>) -> Fleet {
+    let mut fleet = Fleet::established(4, policy);
+    fleet.class = Some(status);
+    fleet.facts = Some(Facts {
+        status: status.parse().unwrap(),
+        codes: code.into_iter().map(Into::into).collect(),
+        ..Facts::default()
+    });
+    fleet
+}
+
+#[test]
+fn raised_client_errors_reject_nothing_and_page_with_every_policy() {
+    let rate = Policy::new().failure_rate_threshold(0.5);
+    for policy in [Policy::new(), adaptive(), adaptive().max_attempts(3), rate] {
+        for status in ["401", "403", "404"] {
+            let mut fleet = raising(policy.clone(), status, None);
+            fleet.run(20_000, |client| client > 1);
+            fleet.run(58_000, |_| false);
+            assert_eq!(ends(&fleet), [], "{status}, {policy:?}");
+            fleet.run(5000, |_| false);
+            assert_eq!(fleet.status().incident.unwrap().trigger.name(), "wrong_requests");
+            assert_eq!(fleet.status().totals.rejected, 0, "{status}, {policy:?}");
+        }
+    }
+}
+
+#[test]
+fn a_rule_a_revoked_key_and_an_explicit_failure_still_count() {
+    let mut explicit = raising(Policy::new(), "404", None);
+    explicit.facts = None;
+    for mut fleet in [
+        raising(Policy::new().class("404", ClassRule::MaxAttempts(5)), "404", None),
+        raising(Policy::new(), "401", Some("invalid_api_key")),
+        raising(adaptive(), "401", Some("invalid_api_key")),
+        explicit,
+    ] {
+        fleet.run(3000, |_| false);
+        assert_eq!(ends(&fleet), [None]);
+    }
+}
+
+#[test]
+fn the_revoked_key_of_one_service_pages_while_the_others_succeed() {
+    for policy in [Policy::new(), adaptive()] {
+        let mut fleet = Fleet::new(3, policy);
+        fleet.service_of = |client| if client == 1 { "mail" } else { "shop" };
+        fleet.run(10_000, |_| true);
+        // Half of the replicas of a service are no revoked key.
+        fleet.status_of = |client| (client == 2).then_some(401);
+        fleet.run(90_000, |_| true);
+        assert_eq!(ends(&fleet), []);
+        fleet.status_of = |client| (client == 1).then_some(401);
+        fleet.run(63_000, |_| true);
+        assert_eq!(fleet.status().incident.unwrap().service.as_deref(), Some("mail"));
+        fleet.restart_from_snapshot();
+        fleet.run(60_000, |_| true);
+        assert_eq!(ends(&fleet), [None]);
+        fleet.status_of = |_| None;
+        fleet.run(1000, |_| true);
+        assert_eq!(ends(&fleet), [Some(None)]);
     }
 }

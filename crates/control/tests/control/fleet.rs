@@ -107,7 +107,7 @@ impl Fleet {
         fleet
     }
 
-    fn apply(&mut self, command: Command) -> Reply {
+    pub(crate) fn apply(&mut self, command: Command) -> Reply {
         let batch = Batch {
             time: self.now,
             commands: vec![command],
@@ -337,6 +337,15 @@ impl Fleet {
             ..Default::default()
         };
         self.report_with(client, None, Summary::of(outcome), Some(Box::new(details)));
+    }
+
+    /// The report of a client that gets no answers.
+    pub(crate) fn report_unanswered(&mut self, client: u128, running: u32, cancelled: u32) {
+        let details = ReportDetails {
+            unanswered: Some(brama_core::report::Unanswered { running, cancelled }),
+            ..Default::default()
+        };
+        self.report_with(client, None, Summary::default(), Some(Box::new(details)));
     }
 
     pub(crate) fn report(&mut self, id: u128, permit: Option<PermitId>, summary: Summary) {

@@ -20,3 +20,4 @@ mod single_client;
 mod size;
 mod stalls;
 mod throttling;
+mod unanswered;

@@ -156,3 +156,49 @@ fn an_outage_after_throttling_stays_down() {
     fleet.pass(3_600_000);
     assert_eq!(ends(&fleet), [None]);
 }
+
+#[test]
+fn replayed_refusals_from_before_a_reset_begin_no_incident() {
+    let mut fleet = Fleet::established(4, adaptive());
+    answer(&mut fleet, "429", 1);
+    let mut calls = 0;
+    fleet.run(10_000, |_| {
+        calls += 1;
+        calls % 3 == 0
+    });
+    fleet.run(10_000, |_| false);
+    assert!(rejection(&fleet).unwrap().is_down);
+    fleet.apply(brama_core::Command::Reset {
+        name: fleet.name.clone(),
+        reason: None,
+        caller: Default::default(),
+    });
+    fleet.pass(15_000);
+    let incidents = fleet.incidents();
+    // A node that starts feeds its whole log to a new controller.
+    fleet.controller = Default::default();
+    fleet.stall(1000);
+    fleet.pass(60_000);
+    assert_eq!((fleet.incidents(), fleet.status().shedding), (incidents, None));
+}
+
+#[test]
+fn after_a_silence_only_a_failure_resumes_the_stop() {
+    for (clients, status, stops) in [
+        (1, "404", false),
+        (4, "404", false),
+        (1, "503", true),
+        (4, "503", true),
+    ] {
+        let mut fleet = Fleet::established(clients, adaptive());
+        fleet.run(12_000, |_| false);
+        fleet.pass(45_000);
+        let (rejected, openings) = (rejection(&fleet).is_some(), fleet.periods().len());
+        assert!(!rejected);
+        answer(&mut fleet, status, 0);
+        fleet.facts.as_mut().unwrap().retry_after_ms = None;
+        fleet.run(2000, |_| false);
+        let has_stopped = rejection(&fleet).is_some() || fleet.periods().len() > openings;
+        assert_eq!(has_stopped, stops, "{clients} clients, {status}");
+    }
+}

@@ -129,9 +129,9 @@ impl Circuit {
         let (mut next_pause, mut shedding) = (None, None);
         if let Some(more) = &more {
             self.remember(more, rules.now);
-            if more.meanings.wrong > 0 && rules.policy.adaptive && rules.level.counts_wrong_requests() {
+            if more.wrong_requests(rules) > 0 && rules.level.counts_wrong_requests() {
                 let total = &mut self.rule_state.get_or_insert_default().wrong_requests;
-                *total = total.saturating_add(more.meanings.wrong);
+                *total = total.saturating_add(more.wrong_requests(rules));
             }
             next_pause = self.follow_client(more, other_generation, reason, rules);
             shedding = self.follow_adaptive(more, other_generation, rules);

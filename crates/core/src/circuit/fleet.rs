@@ -46,6 +46,7 @@ use crate::controller::decision::{ProbeOrder, Shed};
 use crate::controller::memory::Memory;
 use crate::feature_level::coding_level;
 use crate::limits::SESSION_IDLE_MS;
+use crate::report::NoAnswers;
 use crate::status::shedding::Shedding;
 use crate::types::time::ClusterTime;
 
@@ -113,6 +114,9 @@ pub(crate) struct Controlled {
     /// Measurements that the controller has stored, so that they outlast a restart.
     #[serde(with = "crate::feature_level::since_13")]
     pub(crate) memory: Memory,
+    /// Set by the controller for the status. The next success or failure clears it.
+    #[serde(with = "crate::feature_level::since_15")]
+    pub(crate) no_answers: Option<Box<NoAnswers>>,
 }
 
 /// A client that has reported a success.

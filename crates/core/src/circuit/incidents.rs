@@ -31,6 +31,7 @@ impl Circuit {
         match self.ongoing_incident()?.at_start.trigger {
             Trigger::Suspension(_) => Some(EventSubkind::SuspensionEnded),
             Trigger::WrongRequests { .. } => Some(EventSubkind::WrongRequestsEnded),
+            Trigger::Unanswered { .. } => Some(EventSubkind::UnansweredEnded),
             _ => None,
         }
     }

@@ -13,6 +13,9 @@ pub(super) struct Meanings {
     /// retry.
     pub(super) rate_limited: u64,
     pub(super) wrong: u64,
+    /// The part of `wrong` that facts show. A failure that only has such a class can be one that
+    /// the program has reported on purpose.
+    pub(super) wrong_by_facts: u64,
     /// The part of `wrong` that is [routine](Finding::is_routine). Only the controller reads it.
     pub(super) routine: u64,
     /// That of the last failure with facts, or else of the last class.
@@ -72,6 +75,12 @@ impl Meanings {
             counts.add(group.shared.meaning, group.failures, failures.total);
             counts.add_routine(&group.shared, group.class.as_ref(), group.failures);
             last = group.shared.meaning;
+            if last == Meaning::WrongRequest {
+                counts.wrong_by_facts = counts
+                    .wrong_by_facts
+                    .saturating_add(group.failures)
+                    .min(counts.wrong);
+            }
         }
         let by_class = (failures.classes.iter())
             .filter(|(class, _)| Meaning::of_class(class) == Meaning::Throttled)

@@ -12,8 +12,9 @@
 //! - The *sampled* calls are the random part that counts for a large fleet's *run* of failures in a
 //!   row.
 //!
-//! A *wrong request* is a failure such as a 404, which shows that the dependency works. The
-//! adaptive policy *spares* it: it does not count for `max_attempts`.
+//! A *wrong request* is a failure such as a 404, which shows that the dependency is
+//! reachable. The rules *spare* it: it neither continues nor ends a run, and is no failure for the
+//! window. Below feature level 15, only the built-in `max_attempts` of `adaptive` does so.
 
 use std::borrow::Cow;
 
@@ -23,7 +24,7 @@ use super::meanings::{Failures, Meanings};
 use super::rules::classes::{FailuresCount, without_failures};
 use super::rules::run_limit;
 use crate::command::ReportItem;
-use crate::controller::observation::{AdaptiveCalls, ReportedCalls, WrongResponses};
+use crate::controller::observation::{AdaptiveCalls, ReportedCalls, WrongCalls, WrongResponses};
 use crate::feature_level::FeatureLevel;
 use crate::limits::MAX_EXPIRY_MS;
 use crate::policy::relevance::has_rate_rules;
@@ -105,6 +106,16 @@ impl<'a> Calls<'a> {
 
     pub(super) fn ignores_failures(&self) -> bool {
         self.failures_count == FailuresCount::NotAtAll
+    }
+
+    /// Lets so many failures count as good calls in the window. A client that sends a sample has
+    /// done that itself.
+    fn spare_in_window(&mut self, failures: u64) {
+        if self.sample.is_none() && self.summary.failures > 0 {
+            let mut sample = self.summary.sample();
+            sample.failures = sample.failures.saturating_sub(failures);
+            (self.sample, self.order) = (Some(sample), None);
+        }
     }
 
     /// What the calls add to the rates.
@@ -195,6 +206,11 @@ impl<'a> RuleInput<'a> {
             };
             input.meanings = Meanings::of(&failures, policy, level.has_status_ranges());
         }
+        if level.spares_client_errors() && input.meanings.wrong_by_facts > 0 {
+            for calls in [&mut input.calls].into_iter().chain(input.results.as_deref_mut()) {
+                calls.spare_in_window(input.meanings.wrong_by_facts);
+            }
+        }
         input
     }
 
@@ -218,7 +234,23 @@ impl<'a> RuleInput<'a> {
 
     /// The number of wrong requests that do not count for `max_attempts`.
     pub(super) fn spared(&self, rules: Rules<'_>) -> u64 {
-        self.meanings.wrong * u64::from(rules.spares_wrong_requests)
+        match rules.spares_wrong_requests {
+            true => self.meanings.wrong,
+            false => self.spared_by_facts(rules),
+        }
+    }
+
+    /// The number of wrong requests that count for no rule of any policy.
+    fn spared_by_facts(&self, rules: Rules<'_>) -> u64 {
+        self.meanings.wrong_by_facts * u64::from(rules.level.spares_client_errors())
+    }
+
+    /// The number of wrong requests, as the status and the controller get it.
+    pub(super) fn wrong_requests(&self, rules: Rules<'_>) -> u64 {
+        match rules.policy.adaptive {
+            true => self.meanings.wrong,
+            false => self.spared_by_facts(rules),
+        }
     }
 
     /// Whether the item fails no probe, because all its failures are wrong requests that no rule
@@ -228,7 +260,7 @@ impl<'a> RuleInput<'a> {
         (1..=self.spared(rules)).contains(&calls.failures)
             && self.results.is_none()
             && calls.slow == 0
-            && rules.rule_set.window.is_none()
+            && (rules.rule_set.window.is_none() || calls.failures <= self.spared_by_facts(rules))
             && self.retry_after(rules.policy).is_none()
     }
 
@@ -321,6 +353,14 @@ impl<'a> RuleInput<'a> {
             failure_status,
             window: has_rate_rules(rules.policy).then_some(rules.policy.window),
             window_per_client: rules.policy.window_per_client,
+            wrong: WrongCalls {
+                failures: self.wrong_requests(rules),
+                routine: self.meanings.routine.min(self.wrong_requests(rules)),
+                spared: self.spared(rules),
+                responses: self.wrong_responses,
+            },
+            unanswered: (item.details.as_ref().and_then(|details| details.unanswered))
+                .filter(|_| rules.level.counts_unanswered_calls()),
             adaptive: rules.policy.adaptive.then(|| self.adaptive_calls(item, rules)),
         }
     }
@@ -337,10 +377,6 @@ impl<'a> RuleInput<'a> {
             rate_limited: self.meanings.rate_limited,
             retry_after_ms: self.stated_ms().or(self.retry_after_ms).unwrap_or(0),
             timed_out_after_ms: self.times.timed_out_after_ms,
-            invalid: self.meanings.wrong,
-            routine: self.meanings.routine,
-            spared: self.spared(rules),
-            wrong_responses: self.wrong_responses,
             slow_ms: rules.policy.slow_call_duration_ms,
         }
     }

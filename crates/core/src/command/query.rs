@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub use crate::event::event_log::Compacted;
-pub use crate::report::Totals;
+pub use crate::report::{NoAnswers, Totals};
 
 use crate::access::Rights;
 use crate::event::incident::Incident;
@@ -102,12 +102,15 @@ pub struct CircuitStatus {
     /// The meaning and the code of the last failure, if it had facts or the circuit is adaptive.
     #[serde(with = "crate::feature_level::since_11")]
     pub last_finding: Option<Finding>,
-    /// The failures that were wrong requests while the policy was adaptive, slow or not.
+    /// The failures that were wrong requests, slow or not.
     #[serde(with = "crate::feature_level::since_12")]
     pub wrong_requests: u64,
     /// The successes that were responses with a 4xx, for the first 16 statuses.
     #[serde(with = "crate::feature_level::since_14")]
     pub client_errors: ClientErrors,
+    /// Set while calls begin, and none is answered for much longer than usual.
+    #[serde(with = "crate::feature_level::since_15")]
+    pub unanswered: Option<NoAnswers>,
     /// How the circuit is doing. A status from a node has it. One from a state machine does not,
     /// because the condition also depends on the recent calls.
     #[serde(skip)]
@@ -154,6 +157,7 @@ impl Default for CircuitStatus {
             last_finding: None,
             wrong_requests: 0,
             client_errors: ClientErrors::default(),
+            unanswered: None,
             condition: None,
         }
     }

@@ -19,6 +19,7 @@ use crate::event::incident::{Ending, LimitEffect, SuspendedFleet, Trigger};
 use crate::event::{DecidingRule, RuleKind};
 use crate::feature_level::FeatureLevel;
 use crate::policy::deployment::ReleaseChoice;
+use crate::report::NoAnswers;
 use crate::status::division::Division;
 use crate::status::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};
 use crate::types::ids::{CircuitId, Name};
@@ -108,7 +109,7 @@ pub enum Action {
     Measure(LimitEffect),
     /// Begins the incident of a closed circuit that sheds nothing, unless the circuit has one.
     BeginIncident {
-        /// Suspensions or wrong requests.
+        /// Suspensions, wrong requests or unanswered calls.
         trigger: Trigger,
         /// See [`Incident::service`](crate::event::incident::Incident).
         service: Option<Name>,
@@ -125,6 +126,8 @@ pub enum Action {
     /// Ends the incident of a rate limit as [`Ending::Silence`], because nobody has called after
     /// the stated time. A half-open circuit closes.
     EndThrottling,
+    /// Lets the status say that the fleet gets no answers, or with `None` no longer.
+    NoteUnanswered(Option<NoAnswers>),
 }
 
 impl Action {
@@ -134,6 +137,11 @@ impl Action {
             Self::BeginSuspensionIncident(_) | Self::EndSuspensionIncident | Self::Measure(_) => {
                 FeatureLevel::ELEVENTH
             }
+            Self::NoteUnanswered(_)
+            | Self::BeginIncident {
+                trigger: Trigger::Unanswered { .. },
+                ..
+            } => FeatureLevel::FIFTEENTH,
             Self::BeginIncident { status: Some(_), .. } => FeatureLevel::FOURTEENTH,
             Self::BeginIncident { .. } | Self::EndIncident(_) | Self::ConfirmRecovery => {
                 FeatureLevel::TWELFTH

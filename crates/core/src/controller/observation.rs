@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::policy::Window;
-use crate::report::{Load, Sample, Summary};
+use crate::report::{Load, Sample, Summary, Unanswered};
 use crate::status::state::StateName;
 use crate::types::ids::{CircuitId, Name};
 use crate::types::time::ClusterTime;
@@ -69,8 +69,25 @@ pub struct ReportedCalls {
     pub window: Option<Window>,
     /// The option `window_per_client`.
     pub window_per_client: bool,
+    /// The wrong requests among the calls.
+    pub wrong: WrongCalls,
+    /// Set if the item says only that the client gets no answers.
+    pub unanswered: Option<Unanswered>,
     /// Only with the option `adaptive`.
     pub adaptive: Option<AdaptiveCalls>,
+}
+
+/// The calls of a report item with which the dependency has blamed the request, as with a 404.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WrongCalls {
+    /// Those among the failures.
+    pub failures: u64,
+    /// The part of `failures` that a correct program can get for hours, such as missing rows.
+    pub routine: u64,
+    /// The part of `failures` that does not count for `max_attempts`.
+    pub spared: u64,
+    /// Those among the successes.
+    pub responses: Option<WrongResponses>,
 }
 
 /// What a report item says about the capacity of the dependency.
@@ -91,14 +108,6 @@ pub struct AdaptiveCalls {
     pub retry_after_ms: u64,
     /// How long the last of `timeouts` ran, in milliseconds. 0: that is not known.
     pub timed_out_after_ms: u32,
-    /// The failures with which the dependency has answered a wrong request, such as a 404.
-    pub invalid: u64,
-    /// The part of `invalid` that a correct program can get for hours, such as missing rows.
-    pub routine: u64,
-    /// The part of `invalid` that does not count for `max_attempts`: all of it, or none.
-    pub spared: u64,
-    /// The wrong requests among the successes.
-    pub wrong_responses: Option<WrongResponses>,
     /// The option `slow_call_duration`, in milliseconds. 0: off.
     pub slow_ms: u64,
 }

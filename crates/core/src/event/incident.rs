@@ -1,6 +1,6 @@
 //! Incidents: the time from the first opening of a circuit until it closes or is removed.
 //! The shedding of an adaptive circuit is an incident, too, and so are lasting suspensions and a
-//! time with only wrong requests.
+//! minute with only wrong requests or without any answer.
 //!
 //! An incident follows the state that a circuit has by its policy, also underneath a mode.
 
@@ -44,8 +44,8 @@ pub struct Incident {
     /// What the fleet got before and under its limits. `None`: none was measured.
     #[serde(with = "crate::feature_level::since_11")]
     pub limit_effect: Option<Box<LimitEffect>>,
-    /// The service whose calls suspensions reject. `None`: they reject those of the whole fleet, or
-    /// the incident has another trigger.
+    /// The service whose calls suspensions reject, or that gets only wrong requests. `None`: the
+    /// incident is that of the whole fleet.
     #[serde(with = "crate::feature_level::since_12")]
     pub service: Option<Name>,
 }
@@ -122,15 +122,22 @@ pub enum Trigger {
     Shedding(Shedding),
     /// Suspensions reject most calls of the fleet, or of [`Incident::service`].
     Suspension(SuspendedFleet),
-    /// An adaptive circuit that had successes gets only wrong requests. All calls still pass.
+    /// The fleet, or [`Incident::service`], had successes and gets only wrong requests. All calls
+    /// still pass.
     WrongRequests {
         /// Their number since the last success.
+        count: u64,
+    },
+    /// A circuit that had successes gets no answers, while calls are rejected or pile up.
+    Unanswered {
+        /// The calls that were cancelled or still ran.
         count: u64,
     },
 }
 
 impl Trigger {
-    /// The name of the rule, `manual`, `unknown`, `adaptive`, `suspension` or `wrong_requests`.
+    /// The name of the rule, `manual`, `unknown`, `adaptive`, `suspension`, `wrong_requests` or
+    /// `unanswered`.
     pub fn name(&self) -> &'static str {
         match self {
             Self::Rule(rule) => rule.kind.name(),
@@ -139,6 +146,7 @@ impl Trigger {
             Self::Shedding(_) => "adaptive",
             Self::Suspension(_) => "suspension",
             Self::WrongRequests { .. } => "wrong_requests",
+            Self::Unanswered { .. } => "unanswered",
         }
     }
 

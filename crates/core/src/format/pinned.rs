@@ -7,6 +7,7 @@
 
 mod eighth;
 mod eleventh;
+mod fifteenth;
 mod fourteenth;
 mod layers;
 mod limits;
@@ -60,7 +61,7 @@ use crate::tables::session::Session;
 use crate::types::ids::{CircuitId, ClusterId, PermitId};
 use crate::{CircuitName, ClusterTime, Machine, Metadata, Summary};
 
-const LEVELS: [(FeatureLevel, &str); 14] = [
+const LEVELS: [(FeatureLevel, &str); 15] = [
     (FeatureLevel::FIRST, include_str!("pinned/level_1")),
     (FeatureLevel::SECOND, include_str!("pinned/level_2")),
     (FeatureLevel::THIRD, include_str!("pinned/level_3")),
@@ -75,6 +76,7 @@ const LEVELS: [(FeatureLevel, &str); 14] = [
     (FeatureLevel::TWELFTH, include_str!("pinned/level_12")),
     (FeatureLevel::THIRTEENTH, include_str!("pinned/level_13")),
     (FeatureLevel::FOURTEENTH, include_str!("pinned/level_14")),
+    (FeatureLevel::FIFTEENTH, include_str!("pinned/level_15")),
 ];
 
 #[test]
@@ -258,6 +260,12 @@ fn lines(level: FeatureLevel) -> String {
         add("snapshot", fourteenth::snapshot(), &());
         add("option", record(level, &fourteenth::OPTION), &fourteenth::OPTION);
     }
+    if level >= FeatureLevel::FIFTEENTH {
+        let bytes = encode_batch(level, &fifteenth::batch());
+        assert_eq!(decode_batch(&bytes).unwrap(), fifteenth::batch());
+        add("batch", bytes, &());
+        add("snapshot", fifteenth::snapshot(), &());
+    }
     lines
 }
 
@@ -295,6 +303,7 @@ fn every_variant_is_pinned() {
         eleventh::batch(),
         twelfth::batch(),
         thirteenth::batch(),
+        fifteenth::batch(),
     ]);
     check::<crate::command::Registrant>([twelfth::batch()]);
     check::<Command>(
@@ -480,6 +489,7 @@ fn report_details() -> ReportDetails {
         findings: Vec::new(),
         times: Default::default(),
         client_errors: Default::default(),
+        unanswered: None,
     }
 }
 
@@ -1243,6 +1253,7 @@ fn events(level: FeatureLevel) -> Vec<Event> {
         _ if level < FeatureLevel::ELEVENTH => &EventSubkind::ALL[..18],
         FeatureLevel::ELEVENTH => &EventSubkind::ALL[..21],
         FeatureLevel::TWELFTH => &EventSubkind::ALL[..24],
+        _ if level < FeatureLevel::FIFTEENTH => &EventSubkind::ALL[..25],
         _ => &EventSubkind::ALL,
     };
     let new = subkinds.iter().map(|subkind| Event {

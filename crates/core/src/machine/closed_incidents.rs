@@ -1,7 +1,8 @@
 //! Begins and ends the incidents of a closed circuit that sheds nothing.
 //!
-//! The controller says when suspensions last, or when only wrong requests are left. Such an
-//! incident hides no other one: it ends right before an opening or a shedding begins its own.
+//! The controller says when suspensions last, when only wrong requests are left, or when no call
+//! is answered. Such an incident hides no other one: it ends right before an opening or a shedding
+//! begins its own.
 
 use super::{EventRecorder, Machine};
 use crate::circuit::{Circuit, State};
@@ -10,6 +11,10 @@ use crate::event::{Cause, Event, EventKind, EventSubkind};
 use crate::status::mode::Mode;
 use crate::status::state::StateName;
 use crate::types::ids::{CircuitId, Name};
+
+/// The reason of an incident of unanswered calls. Brama cannot tell a hang from long polls.
+const UNANSWERED: &str =
+    "the dependency hangs, or these are long polls; `brama mode NAME forced_closed` exempts the circuit";
 
 impl Machine {
     /// Does nothing if the circuit has an incident or a mode, or if the trigger does not fit it.
@@ -32,6 +37,7 @@ impl Machine {
                     &suspended.max_by_key(|own| own.revision)?.reason,
                 ),
                 Trigger::WrongRequests { .. } => (EventSubkind::WrongRequestsStarted, &circuit.last_reason),
+                Trigger::Unanswered { .. } => (EventSubkind::UnansweredStarted, &Some(UNANSWERED.into())),
                 _ => return None,
             };
             let (reason, failures) = match status {

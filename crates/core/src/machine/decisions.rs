@@ -12,6 +12,7 @@ use crate::controller::decision::{Action, Decision, ProbeOrder, Shed, Waiting};
 use crate::controller::observation::Observations;
 use crate::event::incident::{Incident, Trigger};
 use crate::policy::EffectivePolicy;
+use crate::report::NoAnswers;
 use crate::status::state::StateName;
 use crate::types::ids::{CircuitId, CircuitName};
 use crate::types::stalls::Stalls;
@@ -60,6 +61,8 @@ pub struct ControlledCircuit<'a> {
     pub has_mode: bool,
     /// Whether the feature level has the incidents of lost calls and of wrong requests.
     pub pages_for_harm: bool,
+    /// What its status says about unanswered calls.
+    pub no_answers: Option<NoAnswers>,
     /// Whether its outage goes on until a success: see [`Shed::needs_success`].
     pub needs_success: bool,
     /// Whether its incident is that of a rate limit, and [`Action::EndThrottling`] can end it.
@@ -132,6 +135,7 @@ impl Machine {
             describes_incidents: self.state.feature_level.describes_incidents(),
             has_mode: circuit.mode_setting().is_some(),
             pages_for_harm: self.state.feature_level.pages_for_harm(),
+            no_answers: fleet.no_answers.as_deref().copied(),
             needs_success: fleet.needs_success && fleet.outage.is_some(),
             is_throttled: self.state.feature_level.ends_throttling() && circuit.is_throttled(),
             last_success_at: circuit.last_served_at(),

@@ -27,6 +27,7 @@
 //!   the cluster have agreed to use.
 
 use super::Machine;
+use crate::circuit::Circuit;
 use crate::circuit::controls::Registration;
 use crate::command::reply::Answer;
 use crate::command::{Caller, Declare, Registrant};
@@ -223,7 +224,12 @@ impl Machine {
             Some(declarer) => declarer.standing_of(process),
             // Nobody has registered a circuit that a manual command has brought back.
             None if process.claim == Claim::ByDefault && !self.awaits_registration(name) => {
-                (self.circuit(name)).map_or(Standing::Newest, |_| Standing::Shared)
+                let keeps_policy = |circuit: &Circuit| {
+                    !self.state.feature_level.takes_first_policy()
+                        || self.layers_of_circuit(circuit).code.policy != Policy::default()
+                };
+                (self.circuit(name).filter(|circuit| keeps_policy(circuit)))
+                    .map_or(Standing::Newest, |_| Standing::Shared)
             }
             None => Standing::Newest,
         }

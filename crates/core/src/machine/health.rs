@@ -42,6 +42,11 @@ impl<'a> CircuitHealth<'a> {
         let fleet = self.0.fleet().filter(|fleet| fleet.suspended_count() > 0);
         let has_suspended = || fleet.is_some_and(|fleet| fleet.suspended().any(|(_, own)| own.lasts(now)));
         let has_incident = self.0.end_of_closed_incident().is_some();
+        let calls_fail = calls_fail
+            || self
+                .0
+                .controlled()
+                .is_some_and(|fleet| fleet.no_answers.is_some());
         match self.0.condition_at(now) {
             Condition::Healthy if calls_fail || has_incident || has_suspended() => Condition::Failing,
             condition => condition,

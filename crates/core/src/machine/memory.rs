@@ -36,11 +36,15 @@ impl Machine {
         self.circuits.get(id)?.last_served_at()
     }
 
-    /// The circuits whose incident a controller must follow even if nobody calls them. O(n).
+    /// The circuits whose incident or unanswered calls a controller must follow even if nobody
+    /// calls them. O(n).
     pub fn controlled_incidents(&self) -> impl Iterator<Item = CircuitId> {
         let circuits = self.circuits.iter();
         circuits
-            .filter(|(_, circuit)| circuit.ongoing_incident().is_some() && circuit.controlled().is_some())
+            .filter(|(_, circuit)| {
+                (circuit.controlled())
+                    .is_some_and(|fleet| circuit.ongoing_incident().is_some() || fleet.no_answers.is_some())
+            })
             .map(|(id, _)| id)
     }
 

@@ -82,6 +82,7 @@ impl Machine {
             wrong_requests: CircuitHealth(circuit).wrong_requests(),
             client_errors: (circuit.client_errors())
                 .map_or_else(Default::default, |totals| totals.counts.clone()),
+            unanswered: (circuit.controlled()).and_then(|fleet| fleet.no_answers.as_deref().copied()),
             mode: circuit.mode_status().map(Box::new),
             incident: circuit.incident().map(Box::new),
             shedding: circuit.shedding().filter(|_| policy.adaptive),

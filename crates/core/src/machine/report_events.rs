@@ -241,7 +241,7 @@ fn report_details(
         report.sample = report.sample.filter(|sample| *sample != item.summary.sample());
         (report.order, report.calls_per_pick, report.load) = (Order::default(), 0, None);
         (report.facts, report.findings, report.offline, report.times) = Default::default();
-        report.client_errors = ClientErrors::default();
+        (report.client_errors, report.unanswered) = (ClientErrors::default(), None);
         report.consecutive.take_if(|_| !level.has_fleet_protocol());
         report.shares_events &= level.has_fleet_protocol();
         report.results.take_if(|_| !level.has_call_results());

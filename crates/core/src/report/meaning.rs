@@ -1,4 +1,4 @@
-//! What a failure means for the adaptive policy.
+//! What a failure says about the dependency.
 //!
 //! Clients report [`Facts`]. The node that takes a report gives them a [`Meaning`], and only that
 //! enters the log. So the tables can change with any release. A stored code is a name from the
@@ -58,7 +58,8 @@ impl Meaning {
         }
     }
 
-    /// A 401, a 402 or a 403 can hit all requests, so it is a failure.
+    /// Without facts, nothing tells a user's wrong password from a revoked key. So here a 401 or a
+    /// 403 is a failure.
     fn of_status(status: u32) -> Self {
         match status {
             400 | 404..=406 | 409..=416 | 422 => Self::WrongRequest,
@@ -222,10 +223,13 @@ impl Facts {
         let meaning = match self.status {
             // SDKs raise "not modified" as an error, although it is a proper answer.
             304 => Meaning::WrongRequest,
+            // The credentials can be a user's. A revoked key of the service has a code that says
+            // so, or else pages after a minute.
+            401 | 403 => Meaning::WrongRequest,
             status => Meaning::of_status(status),
         };
-        // Providers use 400 for any refusal, so a time to retry says more.
-        let is_vague = meaning == Meaning::Failure || self.status == 400;
+        // Providers use these statuses for any refusal, so a time to retry says more.
+        let is_vague = meaning == Meaning::Failure || matches!(self.status, 400 | 401 | 403);
         if is_vague && self.retry_after_ms.is_some() {
             Meaning::Throttled
         } else {

@@ -18,7 +18,8 @@ named_enum! {
         Down = "down",
         /// The circuit admits only a part of the calls, or has done so until a moment ago.
         Limited = "limited",
-        /// The circuit admits all calls. But calls fail or are slow, or clients are suspended.
+        /// The circuit admits all calls. But calls fail, are slow or get no answer, or clients are
+        /// suspended.
         Failing = "failing",
         /// An operator's mode decides about the calls.
         Forced = "forced",

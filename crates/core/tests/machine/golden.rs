@@ -94,6 +94,7 @@ scripts! {
     failure_count
     failure_rate
     feature_level
+    first_policy
     global_options
     half_open
     half_open_failures
@@ -227,6 +228,7 @@ scripts! {
     summaries
     unregister
     window_of_calls
+    wrong_requests_below_15
 }
 
 fn scripts_in(folder: &str) -> Vec<String> {

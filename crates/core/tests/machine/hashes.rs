@@ -423,6 +423,12 @@ fn the_hashes_of_a_feature_level_never_change() {
             4_863_759_020_968_843_633,
             16_269_995_910_797_746_801,
         ),
+        (
+            FeatureLevel::FIFTEENTH,
+            16,
+            8657868476387386880,
+            8978543028868236195,
+        ),
     ];
     assert_eq!(pinned.len() as u32, FeatureLevel::NEWEST.number());
     let found = pinned.map(|(level, ..)| {

@@ -109,7 +109,9 @@ fn compare_at_both_levels(operations: &[operation::Operation]) -> Result<(), Tes
 }
 
 /// Events of the cluster, and those that are counted by rule.
-const NOT_IN_MODEL: [&str; 15] = [
+const NOT_IN_MODEL: [&str; 17] = [
+    "unanswered_started",
+    "unanswered_ended",
     "wrong_requests_started",
     "wrong_requests_ended",
     "settings_forgotten",

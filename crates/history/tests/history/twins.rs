@@ -360,6 +360,7 @@ fn item(
     } = with_limit(policy.slow_call_duration_ms);
     let has_failure = calls.iter().any(|(outcome, _)| *outcome == Outcome::Failure);
     let details = ReportDetails {
+        unanswered: None,
         sample,
         classes,
         order,

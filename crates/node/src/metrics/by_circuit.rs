@@ -86,18 +86,20 @@ fn choose<'a>(
 }
 
 /// An adaptive circuit has its series from 0 on, so that a rate includes the first wrong requests.
+/// Other circuits get one when they need it, because most never do.
 fn write_wrong_requests(
     encoder: &mut Encoder<'_>,
     circuits: &[CircuitHealth<'_>],
     machine: &Machine,
 ) -> fmt::Result {
     let is_adaptive = |name| machine.status(name).is_some_and(|status| status.policy.adaptive);
-    let adaptive = circuits.iter().filter(|circuit| is_adaptive(circuit.name()));
+    let shown =
+        (circuits.iter()).filter(|circuit| circuit.wrong_requests() > 0 || is_adaptive(circuit.name()));
     encoder.counters(
         "brama_circuit_wrong_requests_total",
-        "Failed calls of an adaptive circuit that were wrong requests, such as a 404",
+        "Failed calls that were wrong requests, such as a 404",
         ["scope", "circuit"],
-        adaptive.map(|circuit| {
+        shown.map(|circuit| {
             let name = circuit.name();
             (
                 [

@@ -161,6 +161,7 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
             findings: _,
             times: _,
             client_errors: _,
+            unanswered: _,
         } = report;
         message.results = results.as_deref().map(|results| Box::new(results.into()));
         message.classes = classes_message(classes);

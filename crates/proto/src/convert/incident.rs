@@ -23,7 +23,7 @@ impl From<&Incident> for v1::Incident {
             rule: incident.trigger.name().to_owned(),
             class: rule.and_then(|rule| rule.class.as_deref()).map(str::to_owned),
             figure: match incident.trigger {
-                Trigger::WrongRequests { count } => count as f64,
+                Trigger::WrongRequests { count } | Trigger::Unanswered { count } => count as f64,
                 _ => rule.map_or(0.0, |rule| rule.figure),
             },
             threshold: rule.map_or(0.0, |rule| rule.threshold),
@@ -131,9 +131,8 @@ pub fn incident(message: &v1::Incident) -> Incident {
         suspended: message.suspended_clients,
         calling: message.calling_clients,
     });
-    let wrong_requests = Trigger::WrongRequests {
-        count: message.figure as u64,
-    };
+    let count = message.figure as u64;
+    let (wrong_requests, unanswered) = (Trigger::WrongRequests { count }, Trigger::Unanswered { count });
     Incident {
         service: message.service.as_deref().map(Name::new),
         id: message.id,
@@ -150,6 +149,7 @@ pub fn incident(message: &v1::Incident) -> Incident {
             None if message.rule == Trigger::Manual.name() => Trigger::Manual,
             None if message.rule == suspension.name() => suspension,
             None if message.rule == wrong_requests.name() => wrong_requests,
+            None if message.rule == unanswered.name() => unanswered,
             None => {
                 (message.shedding.as_ref().and_then(shedding)).map_or(Trigger::Unknown, Trigger::Shedding)
             }
@@ -177,6 +177,9 @@ pub fn cause_text(incident: &Incident) -> String {
                 fleet.suspended, fleet.calling
             )
         }
+        (Trigger::WrongRequests { count }, Some(service)) => {
+            format!("{count} wrong requests and no success of {service} for a minute")
+        }
         (trigger, _) => trigger_text(trigger),
     }
 }
@@ -199,6 +202,7 @@ pub fn trigger_text(trigger: &Trigger) -> String {
         Trigger::WrongRequests { count } => {
             return format!("{count} wrong requests and no success for a minute");
         }
+        Trigger::Unanswered { count } => return format!("{count} calls and no answer for a minute"),
         _ => return "opened before the upgrade".to_owned(),
     };
     let DecidingRule { figure, calls, .. } = rule;

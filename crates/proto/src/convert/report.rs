@@ -9,6 +9,7 @@ use brama_core::limits::{
 };
 use brama_core::report::{
     CallResults, ClientErrors, FailureTimes, Load, OfflineCalls, Order, Outcome, ReportDetails, Sample,
+    Unanswered,
 };
 use brama_core::types::text::cut;
 use brama_core::{Metadata, Name, Refusal, Summary};
@@ -79,6 +80,8 @@ pub fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
         findings: Vec::new(),
         times: FailureTimes::default(),
         client_errors: client_errors(&item.client_errors),
+        unanswered: (item.unanswered)
+            .map(|v1::Unanswered { running, cancelled }| Unanswered { running, cancelled }),
         offline: item.offline.map(|calls| {
             Box::new(OfflineCalls {
                 probe_age_ms: calls.probe_age_ms,
@@ -389,6 +392,8 @@ impl From<&ReportItem> for v1::ReportItem {
             facts: details.map_or_else(Vec::new, |details| {
                 details.facts.iter().map(facts_message).collect()
             }),
+            unanswered: (details.and_then(|details| details.unanswered))
+                .map(|Unanswered { running, cancelled }| v1::Unanswered { running, cancelled }),
             offline: (details.and_then(|details| details.offline.as_deref())).map(|calls| v1::OfflineCalls {
                 successes: calls.successes,
                 probe_age_ms: calls.probe_age_ms,

@@ -121,6 +121,11 @@ impl From<&CircuitStatus> for v1::Circuit {
             slow_calls: status.slow_calls,
             slow_failures: status.slow_failures,
             wrong_requests: status.wrong_requests,
+            unanswered: status.unanswered.map(|unanswered| v1::NoAnswers {
+                since: Some(timestamp(unanswered.since)),
+                running: unanswered.calls.running,
+                cancelled: unanswered.calls.cancelled,
+            }),
             client_errors: super::report::client_errors_message(&status.client_errors),
             incident: status
                 .incident

@@ -649,8 +649,8 @@ pub struct Circuit {
     /// The node follows the recent calls of too many other circuits, so it can miss `failing`.
     #[prost(bool, tag = "36")]
     pub condition_incomplete: bool,
-    /// The failed calls that were wrong requests, such as a 404, while the policy was adaptive. From
-    /// feature level 12 on.
+    /// The failed calls that were wrong requests, such as a 404. From feature level 12 on with
+    /// `adaptive`, and from level 15 on with every policy.
     #[prost(uint64, tag = "37")]
     pub wrong_requests: u64,
     /// The successes that were responses with a status from 400 to 499, by status. It has the first 16
@@ -664,6 +664,22 @@ pub struct Circuit {
     /// never has it. From feature level 14 on.
     #[prost(message, optional, tag = "39")]
     pub division: ::core::option::Option<Division>,
+    /// Set while calls begin, and none is answered for much longer than usual. From feature level 15
+    /// on.
+    #[prost(message, optional, tag = "40")]
+    pub unanswered: ::core::option::Option<NoAnswers>,
+}
+/// A time in which no client of a circuit gets an answer.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NoAnswers {
+    #[prost(message, optional, tag = "1")]
+    pub since: ::core::option::Option<::prost_types::Timestamp>,
+    /// The calls that still wait.
+    #[prost(uint32, tag = "2")]
+    pub running: u32,
+    /// The calls that their callers have cancelled.
+    #[prost(uint32, tag = "3")]
+    pub cancelled: u32,
 }
 /// Under a limit, some services get less than the others.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -750,7 +766,8 @@ pub struct Incident {
     /// What opened the circuit: the name of a RuleKind, such as "max_attempts" or "failure_rate", or
     /// "manual". "unknown": the circuit opened before the cluster had feature level 7. "adaptive":
     /// see `shedding`. "suspension": suspensions reject most calls of the fleet or of `service`.
-    /// "wrong_requests": an adaptive circuit that had successes gets only those. `figure` counts them.
+    /// "wrong_requests": the fleet or `service` had successes, and gets only those. "unanswered": no
+    /// call gets an answer. For these two, `figure` counts the calls.
     #[prost(string, tag = "4")]
     pub rule: ::prost::alloc::string::String,
     /// As in DecidingRule. 0 without a rule.
@@ -795,8 +812,8 @@ pub struct Incident {
     pub before_limit: ::core::option::Option<Goodput>,
     #[prost(message, optional, tag = "18")]
     pub under_limit: ::core::option::Option<Goodput>,
-    /// With the rule "suspension": the service whose calls are rejected. Absent: those of the whole
-    /// fleet are. From feature level 12 on.
+    /// With the rules "suspension" and "wrong_requests": the service that is hit. Absent: the whole
+    /// fleet is. From feature level 12 on.
     #[prost(string, optional, tag = "19")]
     pub service: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -1551,6 +1568,20 @@ pub struct ReportItem {
         ::prost::alloc::string::String,
         u64,
     >,
+    /// The client has had no answer for a while. Such an item has generation 0 and no outcomes. From
+    /// feature level 15 on.
+    #[prost(message, optional, tag = "18")]
+    pub unanswered: ::core::option::Option<Unanswered>,
+}
+/// The calls of one client that have begun and have got no answer. They count for no rule.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Unanswered {
+    /// The calls that still wait.
+    #[prost(uint32, tag = "1")]
+    pub running: u32,
+    /// The calls that were cancelled since the client's last answer.
+    #[prost(uint32, tag = "2")]
+    pub cancelled: u32,
 }
 /// A successful offline probe counts as one probe of a half-open circuit, if it began after the open
 /// period and no later call has failed. The item must have the generation of either state.
@@ -1567,7 +1598,7 @@ pub struct OfflineCalls {
     #[prost(uint32, tag = "3")]
     pub successes: u32,
 }
-/// Failures with the same facts. The adaptive policy judges them by these in place of their class,
+/// Failures with the same facts. The cluster judges them by these in place of their class,
 /// unless the policy has a rule for that class.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FailureFacts {
@@ -3491,8 +3522,10 @@ pub struct Event {
     ///
     /// From feature level 12 on:
     ///
-    /// * wrong_requests_started: an adaptive circuit gets only wrong requests. See `incident`.
+    /// * wrong_requests_started: a circuit gets only wrong requests. See `incident`.
     /// * wrong_requests_ended: that incident has ended.
+    /// * unanswered_started: no call has got an answer for a minute. See `incident`.
+    /// * unanswered_ended: that incident has ended.
     /// * settings_forgotten: the kept settings of a removed circuit are gone, by Unregister or for
     ///   lack of room. The event has no states.
     ///

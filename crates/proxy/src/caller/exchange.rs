@@ -103,10 +103,9 @@ fn for_caller(
             .insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     let now = Instant::now();
-    let took = now - locked.received_at.unwrap_or(now);
     if let Some(call) = &mut locked.call {
         let has_length = matches!(response.body(), Source::Upstream(relay) if relay.has_length());
-        call.on_head(response.status(), response.headers(), has_length, took, now);
+        call.on_head(response.status(), response.headers(), has_length, now);
     }
     (locked.phase, locked.moved_at) = (Phase::Responding, now);
     (locked.expired, locked.sent_to) = (None, None);
@@ -133,7 +132,7 @@ async fn forward(
 ) -> Result<Response<Source>, Problem> {
     let start = start.as_ref().map_err(Problem::clone)?;
     let guard = &shared.route(start).guard;
-    let call = match guard.admit(shared.begin_call()).await {
+    let call = match guard.admit(shared.begin_call(), start.path_and_query()).await {
         Ok(call) => call,
         Err(rejection) => return Ok(rejection.map(Source::Own)),
     };
@@ -147,8 +146,17 @@ async fn forward(
     let status = response.status();
     check_response(status, response.headers_mut())?;
     let keep_alive = headers::keep_alive(response.headers());
+    let is_redirect = matches!(status.as_u16(), 301..=303 | 307 | 308);
+    if is_redirect
+        && let Some(location) = response.headers().get(header::LOCATION)
+        && let Some(target) =
+            (shared.settings.upstream).own_target(location.as_bytes(), start.path_and_query())
+        && let Some(call) = &mut state.lock().call
+    {
+        call.on_redirect(target);
+    }
     // A caller that names the upstream sends its next request here in any case.
-    if matches!(status.as_u16(), 301..=303 | 307 | 308)
+    if is_redirect
         && shared.settings.rewrites_redirects
         && !start.is_absolute
         && let Some(location) = response.headers_mut().get_mut(header::LOCATION)

@@ -173,12 +173,12 @@ impl State {
             (Phase::Idle, None) => idle_at,
             (Phase::Waiting, _) => self.waits_since().map_or(idle_at, |since| since + self.timeout),
             (Phase::Responding, _) => {
-                let scout_ends_at = self.left_at.map(|at| at + idle);
+                let unattended_ends_at = self.left_at.map(|at| at + idle);
                 let others = [
                     self.outcome_due_at(),
                     self.pause_at(),
                     self.gone_at(),
-                    scout_ends_at,
+                    unattended_ends_at,
                 ];
                 others.into_iter().flatten().fold(idle_at, Instant::min)
             }
@@ -249,17 +249,11 @@ impl State {
             (Phase::Waiting, Some(since), _) if now < since + EARLY_LEAVE => {
                 self.received_at.is_some() && !self.is_sent()
             }
-            (Phase::Waiting, Some(since), _) => {
-                if let Some(call) = &mut self.call {
-                    call.on_leave_before_head(now - since, now);
+            (Phase::Waiting, Some(since), _) | (Phase::Responding, _, Some(since)) => {
+                if let Some(call) = self.call.as_mut().filter(|_| left_at >= since + EARLY_LEAVE) {
+                    call.on_leave(left_at >= since + self.timeout, left_at);
                 }
                 false
-            }
-            (Phase::Responding, _, Some(since)) if left_at >= since + self.timeout => {
-                self.call.as_mut().is_some_and(|call| {
-                    call.on_leave_in_pause(since, left_at);
-                    call.is_scout
-                })
             }
             _ => false,
         }

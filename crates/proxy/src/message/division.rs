@@ -27,6 +27,14 @@ impl HeadStart {
         let method = self.bytes.iter().take_while(|byte| **byte != b' ').count();
         self.bytes.get(method + 1..).unwrap_or_default()
     }
+
+    /// The target alone, as the upstream gets it.
+    pub(crate) fn path_and_query(&self) -> &[u8] {
+        self.target()
+            .split(|byte| *byte == b' ')
+            .next()
+            .unwrap_or_default()
+    }
 }
 
 /// What follows the method in the first line that hyper reads, and in the one that it writes.

@@ -131,6 +131,21 @@ impl Origin {
         }
     }
 
+    /// The path and query at this upstream to which a `Location` leads from those of its request.
+    /// `None`: it leads elsewhere.
+    pub(crate) fn own_target(&self, location: &[u8], from: &[u8]) -> Option<Vec<u8>> {
+        let location = location.split(|byte| *byte == b'#').next()?;
+        let from = from.split(|byte| *byte == b'?').next()?;
+        match location {
+            _ if split_scheme(location).is_some() || location.starts_with(b"//") => {
+                Some([self.base.as_bytes(), self.through_proxy(location)?.as_bytes()].concat())
+            }
+            [b'/', ..] => Some(location.to_vec()),
+            [b'?', ..] => Some([from, location].concat()),
+            _ => Some([&from[..=from.iter().rposition(|byte| *byte == b'/')?], location].concat()),
+        }
+    }
+
     /// A caller says `http://` for an upstream with TLS, because it would otherwise send `CONNECT`.
     /// So the default ports of both schemes are the same here.
     fn host_if_own(&self, authority: &[u8], is_tls: bool) -> Option<HeaderValue> {

@@ -1,10 +1,11 @@
 //! A silent upstream is seen in each phase of a call, and a caller that only leaves blames nobody.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use brama_client::Policy;
 
-use crate::support::{CHUNKED, GET, IDLE, OK, Peer, TIMEOUT, Test, header, pass};
+use crate::support::{CHUNKED, GET, IDLE, Peer, TIMEOUT, Test, header, pass};
 use crate::timeouts::wait;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -23,6 +24,10 @@ async fn started(test: &Test, head: &str, body: &str) -> (Peer, Peer) {
     (caller, upstream)
 }
 
+async fn is_throttled(test: &Test) -> bool {
+    header(&test.call(GET).await.message().await, "brama-rejected") == Some("unanswered")
+}
+
 /// The caller leaves after this time, and the proxy notices it.
 async fn leave(test: &Test, caller: Peer, after: Duration) {
     wait(test, after).await;
@@ -33,7 +38,7 @@ async fn leave(test: &Test, caller: Peer, after: Duration) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_leaves_a_silent_body_is_a_timeout() {
+async fn callers_that_leave_a_silent_body_after_the_same_wait_are_throttled() {
     for (head, body) in [
         (WITH_LENGTH, ""),
         (WITH_LENGTH, "part"),
@@ -45,11 +50,13 @@ async fn a_caller_that_leaves_a_silent_body_is_a_timeout() {
             let (caller, upstream) = started(&test, head, body).await;
             upstreams.push(upstream);
             leave(&test, caller, TIMEOUT + SECOND).await;
-            test.await_outcomes([0, count, 0]).await;
+            test.await_outcomes([0, 0, count]).await;
         }
-        assert_eq!(test.last_class(), "timeout");
         assert_eq!(upstreams[0].rest().await, "", "the request is cancelled");
-        assert!(header(&test.call(GET).await.message().await, "brama-rejected").is_some());
+        let _only = test.begin(GET).await;
+        if body.is_empty() {
+            assert!(is_throttled(&test).await);
+        }
     }
 }
 
@@ -97,99 +104,112 @@ async fn an_upload_that_nobody_reads_is_a_timeout_also_behind_an_early_head() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_silent_probe_proves_no_recovery() {
-    for body in ["", EVENT] {
-        let test = Test::start().await;
-        let circuit = test.client.scoped("shop", "bank");
-        circuit.register(Policy::new().max_attempts(1)).await.unwrap();
-        while let Ok(permit) = circuit.try_acquire().await {
-            permit.failure("down");
-        }
-        pass(61 * SECOND).await;
-        let failures = test.failures.lock().len();
-        let (mut probe, mut upstream) = started(&test, CHUNKED, body).await;
-        wait(&test, 2 * SECOND).await;
-        assert!(header(&test.call(GET).await.message().await, "brama-rejected").is_some());
-        wait(&test, TIMEOUT).await;
-        test.await_metric("running_calls", "", 0).await;
-        assert_eq!(test.failures.lock().len(), failures + 1);
-        upstream.send("1\ny\n").await;
-        probe.until("y\n").await;
+async fn a_long_poll_as_a_probe_closes_the_circuit_only_if_its_caller_stays() {
+    let test = Test::start().await;
+    let circuit = test.client.scoped("shop", "bank");
+    let policy = Policy::new().max_attempts(1).probe_timeout(10 * TIMEOUT);
+    circuit.register(policy).await.unwrap();
+    while let Ok(permit) = circuit.try_acquire().await {
+        permit.failure("down");
     }
-}
+    pass(61 * SECOND).await;
+    let (probe, _upstream) = started(&test, WITH_LENGTH, "").await;
+    leave(&test, probe, TIMEOUT + SECOND).await;
+    test.await_metric("running_calls", "", 0).await;
 
-#[tokio::test(start_paused = true)]
-async fn users_who_leave_between_the_events_of_a_slow_stream_cause_no_rejection() {
-    let (test, period) = (Test::start().await, TIMEOUT * 10 / 3);
-    let mut streams = Vec::new();
-    for _ in 0..8 {
-        streams.push(started(&test, EVENTS, EVENT).await);
-    }
-    // Nobody stays for the second event. So the proxy itself reads one stream on.
-    wait(&test, TIMEOUT).await;
-    let mut upstreams = Vec::new();
-    for (caller, upstream) in streams {
-        leave(&test, caller, TIMEOUT / 5).await;
-        upstreams.push(upstream);
-    }
-    test.await_outcomes([0, 1, 7]).await;
-    test.await_metric("connections", "", 1).await;
-    wait(&test, period - TIMEOUT * 13 / 5).await;
-    upstreams[1].send(EVENT).await;
-    test.admin_page("/healthz").await;
+    let (mut probe, mut upstream) = started(&test, WITH_LENGTH, "").await;
     wait(&test, TIMEOUT + SECOND).await;
-    assert_eq!(upstreams[1].rest().await, "");
+    assert!(header(&test.call(GET).await.message().await, "brama-rejected").is_some());
+    upstream.send("a message").await;
+    probe.until("a message").await;
+    test.await_metric("running_calls", "", 0).await;
+    let _permits = [
+        circuit.try_acquire().await.unwrap(),
+        circuit.try_acquire().await.unwrap(),
+    ];
+}
 
-    // Now the pause is known. It is not normal in another kind of body.
-    for (head, body, outcomes) in [
-        (EVENTS, EVENT, [1, 1, 7]),
-        (EVENTS, "", [2, 1, 7]),
-        (WITH_LENGTH, EVENT, [2, 2, 7]),
+/// Plays calls that get no answer, each with its start and its wait in milliseconds. All must pass.
+async fn play(test: &Test, calls: &[(u64, u64)]) {
+    let mut steps: Vec<_> = (calls.iter().enumerate())
+        .flat_map(|(call, &(at, waits))| [(at, call), (at + waits, call)])
+        .collect();
+    steps.sort_unstable();
+    let (mut now, mut running) = (0, HashMap::new());
+    for (at, call) in steps {
+        let pause = Duration::from_millis(at - std::mem::replace(&mut now, at));
+        match running.remove(&call) {
+            Some((caller, _upstream)) => leave(test, caller, pause).await,
+            None => {
+                wait(test, pause).await;
+                running.insert(call, test.begin(GET).await);
+            }
+        }
+    }
+    test.await_outcomes([0, 0, calls.len()]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_of_a_healthy_upstream_are_never_rejected() {
+    let scattered =
+        |least: u64, most: u64| (0..40).map(move |n| (200 * n, least + n * 1637 % (most - least)));
+    let loads: [Vec<_>; 5] = [
+        // Users who leave, and the losers of hedged requests.
+        scattered(1000, 6000).collect(),
+        scattered(300, 1200).collect(),
+        // A deployment, a task group, and one loop of long polls.
+        (0..20)
+            .map(|n| (200 * n, 8000 - 200 * n + 10 * n))
+            .chain([(9000, 10)])
+            .collect(),
+        (0..20)
+            .map(|_| (0, 2000))
+            .chain([(2100, 10), (2100, 10)])
+            .collect(),
+        (0..15).map(|n| (1310 * n, 1300)).collect(),
+    ];
+    for load in loads {
+        play(&Test::start().await, &load).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn staggered_long_polls_are_throttled_but_get_their_message_at_once() {
+    let test = Test::start().await;
+    let polls: Vec<_> = (0..8).map(|n| (500 * n, 8000)).collect();
+    play(&test, &polls).await;
+    // One poll always waits at the upstream, and its message ends the throttle.
+    let (mut poll, mut upstream) = test.begin(GET).await;
+    assert!(is_throttled(&test).await);
+    upstream
+        .send("HTTP/1.1 200 OK\nConnection: close\nContent-Length: 2\n\nok")
+        .await;
+    assert!(poll.message().await.ends_with("ok"));
+    test.await_metric("running_calls", "", 0).await;
+    let _polls = [test.begin(GET).await, test.begin(GET).await];
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_redirect_that_is_followed_is_no_sign_of_health() {
+    let request = |path| format!("GET {path} HTTP/1.1\nHost: localhost\n\n");
+    let response = |rest| format!("HTTP/1.1 {rest}\nConnection: close\nContent-Length: 0\n\n");
+    for (target, outcomes) in [
+        (Some("503 Down"), [1, 5, 0]),
+        (Some("200 OK"), [6, 0, 0]),
+        (None, [5, 0, 0]),
     ] {
-        let (caller, _upstream) = started(&test, head, body).await;
-        leave(&test, caller, TIMEOUT + SECOND).await;
+        let test = Test::start().await;
+        for _ in 0..5 {
+            let hops = [("/items", Some("302 Found\nLocation: /next")), ("/next", target)];
+            for (path, answer) in hops
+                .into_iter()
+                .filter_map(|(path, answer)| Some((path, answer?)))
+            {
+                let (mut caller, mut upstream) = test.begin(&request(path)).await;
+                upstream.send(&response(answer)).await;
+                caller.head().await;
+            }
+        }
         test.await_outcomes(outcomes).await;
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_hang_that_a_reader_has_outlasted_does_not_hide_the_next() {
-    let test = Test::start().await;
-    for pause in [SECOND, 3 * TIMEOUT] {
-        let (mut caller, mut upstream) = started(&test, EVENTS, "").await;
-        wait(&test, pause).await;
-        upstream.send("1\nx\n0\n\n").await;
-        caller.until("0\n\n").await;
-        wait(&test, SECOND).await;
-    }
-    for count in 1..=3 {
-        let (caller, _upstream) = started(&test, EVENTS, EVENT).await;
-        leave(&test, caller, TIMEOUT + 40 * SECOND * count).await;
-        test.await_outcomes([2, count as usize, 0]).await;
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_caller_that_leaves_sooner_than_heads_normally_come_is_ignored() {
-    let test = Test::start().await;
-    let leaves = async |ms, outcomes| {
-        let (caller, _upstream) = test.begin(GET).await;
-        leave(&test, caller, Duration::from_millis(ms)).await;
-        test.await_outcomes(outcomes).await;
-    };
-    // Before the first head, only a wait that repeats looks like a timeout.
-    leaves(500, [0, 1, 0]).await;
-    leaves(500, [0, 2, 0]).await;
-    leaves(700, [0, 2, 1]).await;
-    leaves(300, [0, 2, 2]).await;
-
-    let (mut caller, mut upstream) = test.begin(GET).await;
-    wait(&test, SECOND).await;
-    upstream.send(OK).await;
-    caller.message().await;
-    wait(&test, SECOND).await;
-    for ignored in 3..9 {
-        leaves(900, [1, 2, ignored]).await;
-    }
-    leaves(1100, [1, 3, 8]).await;
 }

@@ -54,19 +54,14 @@ async fn the_timeout_runs_from_the_end_of_the_request_to_the_head() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_caller_that_leaves_is_a_timeout_unless_it_leaves_very_early() {
-    for (request, ms, expected) in [
-        (GET, 240, [0, 0, 1]),
-        (GET, 260, [0, 1, 0]),
-        (UPLOAD, 9000, [0, 0, 1]),
-    ] {
+async fn a_caller_that_leaves_cancels_its_request_and_is_no_failure() {
+    for (request, ms) in [(GET, 240), (GET, 9000), (UPLOAD, 9000)] {
         let test = Test::start().await;
         let (caller, mut upstream) = test.begin(request).await;
         wait(&test, Duration::from_millis(ms)).await;
         drop(caller);
         assert_eq!(upstream.rest().await, "", "the request is cancelled");
-        test.await_outcomes(expected).await;
-        assert!(expected[1] == 0 || test.last_class() == "timeout");
+        test.await_outcomes([0, 0, 1]).await;
     }
 }
 

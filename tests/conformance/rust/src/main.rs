@@ -223,7 +223,9 @@ impl Driver {
             ("ignored", _) => permit.ignore(),
             ("cancelled", _) => drop(permit),
             ("response", Some(status)) => _ = permit.responded(status, &HeaderMap::new(), &[]),
-            ("failure", Some(status)) => permit.complete(Classified::Failure(status.to_string())),
+            ("failure", Some(status)) => {
+                permit.complete(Classified::from_error(&std::io::Error::other(status.to_string())))
+            }
             ("failure", None) => {
                 let mut failure = Failure::new(ending.reason.unwrap_or_default());
                 if let Some(class) = ending.class {

@@ -160,6 +160,8 @@ fn of_subtype(event: &v1::Event) -> Option<String> {
         ),
         "wrong_requests_started" => Some("only wrong requests for a minute".to_owned()),
         "wrong_requests_ended" => Some("the incident of wrong requests is over".to_owned()),
+        "unanswered_started" => Some("no answer for a minute".to_owned()),
+        "unanswered_ended" => Some("the incident of unanswered calls is over".to_owned()),
         "settings_changed" => Some("the kept settings have changed".to_owned()),
         "settings_forgotten" => Some("the kept settings are forgotten".to_owned()),
         "condition_updated" => Some("the condition has changed".to_owned()),

@@ -171,6 +171,11 @@ fn closed_state(circuit: &v1::Circuit, policy: &v1::EffectivePolicy, now: System
     {
         return text + ", only wrong requests";
     }
+    if let Some(unanswered) = &circuit.unanswered {
+        let (cancelled, running) = (unanswered.cancelled, unanswered.running);
+        let since = ago(unanswered.since.as_ref(), now);
+        return format!("{text}, no answer since {since}: {cancelled} cancelled, {running} still running");
+    }
     match (circuit.failure_count, policy.max_attempts) {
         (0, _) => {}
         (failures, _) if policy.adaptive => {

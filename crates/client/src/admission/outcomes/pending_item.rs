@@ -30,6 +30,8 @@ pub(in crate::admission) struct PendingItem {
     facts: Vec<Group<Facts>>,
     /// The successes in `results` that were responses with a 4xx.
     client_errors: ClientErrors,
+    /// The failures that are client errors, and count as good calls for a rate.
+    pub(in crate::admission) spared: u64,
 }
 
 impl PendingItem {
@@ -64,6 +66,7 @@ impl PendingItem {
         if outcomes.summary.slow == 0 || self.permit.is_some() {
             add(&mut self.results, &outcomes, keeps_order);
         }
+        self.spared += u64::from(outcomes.is_spared);
         if let Some(status) = outcomes.client_error {
             self.client_errors.add(status, outcomes.summary.successes);
         }

@@ -22,6 +22,10 @@ pub struct Outcomes {
     pub(crate) retry_after_ms: Option<u64>,
     /// Whether the failure has no class, but an error text that may be that of a timeout.
     pub(crate) may_be_timeout: bool,
+    /// Whether the program has reported the failure in its own words, and not as an error.
+    pub(crate) is_stated: bool,
+    /// Whether the failure is a client error, which counts for no rule.
+    pub(crate) is_spared: bool,
     /// Whether this is the end of a call that has already been counted as slow.
     pub(crate) ends_slow_call: bool,
     /// Whether the client samples calls, and has not chosen these.
@@ -51,6 +55,18 @@ impl Outcomes {
             class,
             retry_after_ms: retry_after.map(|after| u64::try_from(after.as_millis()).unwrap_or(u64::MAX)),
             ..Outcome::Failure.into()
+        }
+    }
+
+    /// A call that has failed with an error that has this HTTP status.
+    pub fn of_status(status: u16) -> Self {
+        let facts = Facts {
+            status: status.into(),
+            ..Facts::default()
+        };
+        Self {
+            facts: Some(Box::new(facts)),
+            ..Self::failure("", Some(status.to_string().into()), None)
         }
     }
 

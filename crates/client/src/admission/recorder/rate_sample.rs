@@ -93,12 +93,12 @@ impl UnreportedCalls {
             .iter_mut()
             .filter(|item| item.permit.is_none() && item.generation.is_some())
         {
-            let is_current = item.generation == generation;
+            let (is_current, spared) = (item.generation == generation, item.spared);
             let calls = counted(item);
             if calls.sample.is_some() {
                 continue;
             }
-            let (order, summary) = for_rates(calls, report.rules);
+            let (order, summary) = for_rates(calls, spared, report.rules);
             if summary.sample().calls == 0 {
                 continue;
             }
@@ -142,7 +142,8 @@ impl UnreportedCalls {
 }
 
 /// The calls that count for rates: without the failures, if the policy ignores all their classes.
-fn for_rates(calls: &CallResults, rules: &Rules) -> (Order, Summary) {
+/// `spared` failures count as good calls.
+fn for_rates(calls: &CallResults, spared: u64, rules: &Rules) -> (Order, Summary) {
     let is_ignored = |(class, _): &&(Name, u64)| rules.class(Some(class)).is_some_and(|rule| rule.ignored);
     let ignored: u64 = calls
         .classes
@@ -151,6 +152,10 @@ fn for_rates(calls: &CallResults, rules: &Rules) -> (Order, Summary) {
         .map(|(_, failures)| failures)
         .sum();
     let all = calls.summary.sample();
+    if spared > 0 {
+        let failures = all.failures.saturating_sub(spared);
+        return (Order::default(), Summary::of_calls(&Sample { failures, ..all }));
+    }
     if ignored == 0 || ignored < all.failures {
         return (calls.order.clone(), calls.summary);
     }

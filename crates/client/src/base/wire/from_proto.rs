@@ -11,6 +11,7 @@ use brama_core::event::{Cause, Event, EventKind, EventSubkind};
 use brama_core::policy::profile::{Profile, ProfileStatus};
 use brama_core::policy::{EffectivePolicy, Policy};
 use brama_core::report::meaning::{Finding, Meaning};
+use brama_core::report::{NoAnswers, Unanswered};
 use brama_core::{CircuitName, ClusterTime, Metadata, Name, Refusal};
 use brama_proto::{convert, v1};
 use prost_types::Timestamp;
@@ -58,6 +59,13 @@ pub(crate) fn circuit(circuit: v1::Circuit) -> Result<CircuitStatus, Error> {
         slow_calls: circuit.slow_calls,
         slow_failures: circuit.slow_failures,
         wrong_requests: circuit.wrong_requests,
+        unanswered: circuit.unanswered.map(|unanswered| NoAnswers {
+            since: convert::cluster_time(&unanswered.since.unwrap_or_default()),
+            calls: Unanswered {
+                running: unanswered.running,
+                cancelled: unanswered.cancelled,
+            },
+        }),
         client_errors: convert::client_errors(&circuit.client_errors),
         incident: circuit.incident.as_deref().map(convert::incident).map(Box::new),
         mode: circuit.mode.as_ref().and_then(convert::mode_status).map(Box::new),

@@ -26,11 +26,10 @@ use slab::Slab;
 use tokio::sync::Notify;
 
 use super::client_state::ClientState;
-use super::counters::ThreadCounters;
+use super::counters::{Count, ThreadCounters};
 use super::fast_path::{CallKey, FastPath, Location};
 use super::rejection_log::Rejections;
 use super::shown_state::ShownState;
-use super::success_times::SuccessTimes;
 use crate::admission::{
     Effects, Gate, ReportKind, Sampler, Source, Stalled, Ticket, Verdict, View, status_views,
 };
@@ -52,8 +51,7 @@ pub(crate) struct CachedCircuit {
     fast_path: CachePadded<AtomicU64>,
     sample_threshold: AtomicU32,
     sample_phase: u32,
-    successes: ThreadCounters,
-    success_times: SuccessTimes,
+    counters: ThreadCounters,
     state: Mutex<State>,
     /// Notified when waiting calls must be polled again.
     pub(crate) changed: Notify,
@@ -73,7 +71,9 @@ struct State {
     gate: Gate,
     /// The running calls that do not fit into their keys.
     calls: Slab<StoredCall>,
-    /// The successes of the fast path that the gate has, and the generation of further ones.
+    /// The admissions and the successes of the fast path that the gate has, and the generation of
+    /// further ones.
+    admitted: u64,
     successes: u64,
     generation: u64,
     /// Whether the report task knows that this circuit has something to report.
@@ -127,11 +127,11 @@ impl CachedCircuit {
             fast_path: CachePadded::new(AtomicU64::new(FastPath::OFF.0)),
             sample_threshold: AtomicU32::new(0),
             sample_phase: gate.sampler().phase,
-            successes: ThreadCounters::new(),
-            success_times: SuccessTimes::default(),
+            counters: ThreadCounters::new(),
             state: Mutex::new(State {
                 gate,
                 calls: Slab::new(),
+                admitted: 0,
                 successes: 0,
                 generation: 0,
                 is_queued: false,
@@ -178,7 +178,14 @@ impl CachedCircuit {
     /// Admits a call if it needs no lock. Wait-free and without allocation.
     #[inline]
     pub(crate) fn admit_if_closed(&self) -> Option<CallKey> {
-        FastPath(self.fast_path.load(Ordering::Acquire)).admit()
+        let key = FastPath(self.fast_path.load(Ordering::Acquire)).admit()?;
+        self.counters.increment(Count::Admitted);
+        Some(key)
+    }
+
+    /// Whether [`CachedCircuit::admit_if_closed`] would admit a call.
+    pub(crate) fn has_fast_path(&self) -> bool {
+        FastPath(self.fast_path.load(Ordering::Acquire)) != FastPath::OFF
     }
 
     /// Counts a success if it cannot change a decision, and returns whether it did. Wait-free and
@@ -187,8 +194,7 @@ impl CachedCircuit {
     pub(crate) fn count_success(&self, key: CallKey) -> bool {
         let only_counts = FastPath(self.fast_path.load(Ordering::Acquire)).only_counts(key);
         if only_counts {
-            self.success_times.add(key.tick());
-            let number = self.successes.increment();
+            let number = self.counters.increment(Count::Successes);
             let sampler = Sampler {
                 threshold: self.sample_threshold.load(Ordering::Relaxed),
                 phase: self.sample_phase,
@@ -381,14 +387,11 @@ impl CachedCircuit {
         let mut guard = self.state.lock();
         let (state, now) = (&mut *guard, clock::now());
         if collects {
-            let successes = self.successes.take(&mut state.successes);
+            let successes = self.counters.take(Count::Successes, &mut state.successes);
             state.gate.add_successes(successes, state.generation, now);
-            if successes > 0 {
-                let (longest, ago) = self.success_times.take();
-                state
-                    .gate
-                    .time_success(longest, now.checked_sub(ago).unwrap_or(now));
-            }
+            state
+                .gate
+                .add_admitted(self.counters.take(Count::Admitted, &mut state.admitted));
         }
         let result = change(state, now);
         let log = &self.client.rejection_log;

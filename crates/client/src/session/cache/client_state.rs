@@ -193,6 +193,7 @@ impl ClientState {
             Some((_, text)) => text,
             None => facts::databases::without_values(&failure.reason),
         });
+        let is_stated = failure.origin.is_none() && error_type.is_none();
         let reason = match failure.origin.take() {
             Some(mut origin) if self.reasons == Reasons::Type => {
                 origin.error_type = error_type.or(origin.error_type);
@@ -211,6 +212,7 @@ impl ClientState {
             && own_class != Some(class::TIMEOUT);
         let outcomes = Outcomes {
             reason,
+            is_stated,
             facts: has_facts.then(|| Box::new(facts)),
             may_be_timeout: may_be_timeout && failure.class.is_none(),
             ..Outcomes::failure("", failure.class, failure.retry_after)

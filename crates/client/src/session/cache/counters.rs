@@ -1,4 +1,4 @@
-//! A counter that many threads increment without waiting for each other.
+//! Two counters that many threads increment without waiting for each other.
 //!
 //! Each thread has a slot of its own, as long as there are enough. No other thread writes to it, so
 //! an increment is a load and a store instead of a locked instruction. Further threads share a few
@@ -14,12 +14,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use crossbeam_utils::CachePadded;
 use parking_lot::Mutex;
 
+/// What is counted. A thread has both counts in one cache line.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Count {
+    Admitted,
+    Successes,
+}
+
 #[derive(Debug)]
 pub(crate) struct ThreadCounters {
     /// One slot for each thread.
-    own: Box<[CachePadded<AtomicU64>]>,
+    own: Box<[CachePadded<[AtomicU64; 2]>]>,
     /// The slots of the threads that have none of their own.
-    shared: Box<[CachePadded<AtomicU64>]>,
+    shared: Box<[CachePadded<[AtomicU64; 2]>]>,
 }
 
 /// Threads with a slot of their own: twice as many as processors, so that short-lived threads get
@@ -41,27 +48,29 @@ impl ThreadCounters {
     /// Wait-free. Allocates nothing, except when a thread counts for the first time. Returns the
     /// count of its slot before.
     #[inline]
-    pub(crate) fn increment(&self) -> u64 {
+    pub(crate) fn increment(&self, which: Count) -> u64 {
         let thread = thread_number();
-        if let Some(count) = self.own.get(thread) {
+        if let Some(count) = self.own.get(thread).map(|slot| &slot[which as usize]) {
             // No other thread writes here, see `ThreadNumber`.
             let before = count.load(Ordering::Relaxed);
             count.store(before + 1, Ordering::Relaxed);
             before
         } else {
-            self.increment_shared(thread)
+            self.increment_shared(thread, which)
         }
     }
 
     #[cold]
-    fn increment_shared(&self, thread: usize) -> u64 {
-        self.shared[thread % self.shared.len()].fetch_add(1, Ordering::Relaxed)
+    fn increment_shared(&self, thread: usize, which: Count) -> u64 {
+        self.shared[thread % self.shared.len()][which as usize].fetch_add(1, Ordering::Relaxed)
     }
 
     /// What was counted since the last call. `read`: the sum that the last call read.
-    pub(crate) fn take(&self, read: &mut u64) -> u64 {
+    pub(crate) fn take(&self, which: Count, read: &mut u64) -> u64 {
         let slots = self.own.iter().chain(&self.shared);
-        let sum = slots.map(|count| count.load(Ordering::Relaxed)).sum();
+        let sum = slots
+            .map(|slot| slot[which as usize].load(Ordering::Relaxed))
+            .sum();
         sum - std::mem::replace(read, sum)
     }
 }
@@ -145,15 +154,20 @@ mod tests {
             let running: Vec<_> = (0..threads)
                 .map(|_| {
                     let counters = counters.clone();
-                    std::thread::spawn(move || (0..EACH).for_each(|_| _ = counters.increment()))
+                    std::thread::spawn(move || {
+                        (0..EACH).for_each(|_| _ = counters.increment(Count::Successes))
+                    })
                 })
                 .collect();
-            sum += counters.take(&mut read);
+            sum += counters.take(Count::Successes, &mut read);
             for thread in running {
                 thread.join().unwrap();
             }
         }
-        assert_eq!(sum + counters.take(&mut read), ROUNDS * threads * EACH);
-        assert_eq!(counters.take(&mut read), 0);
+        assert_eq!(
+            sum + counters.take(Count::Successes, &mut read),
+            ROUNDS * threads * EACH
+        );
+        assert_eq!(counters.take(Count::Successes, &mut read), 0);
     }
 }

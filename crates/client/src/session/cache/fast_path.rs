@@ -90,8 +90,7 @@ impl CallKey {
     }
 
     /// The tick before a call of the fast path.
-    #[inline]
-    pub(super) fn tick(self) -> Tick {
+    fn tick(self) -> Tick {
         Tick((self.0 >> STATE_BITS) as u32)
     }
 

@@ -12,7 +12,6 @@ pub(crate) mod registry;
 mod rejection_log;
 mod short_interval;
 mod shown_state;
-mod success_times;
 #[cfg(test)]
 mod tests;
 mod timers;

@@ -123,6 +123,10 @@ impl Circuit {
             // Forget the suspended clients that have left.
             fleet.sweep(now);
         }
+        let ended = &input.ended().summary;
+        fleet
+            .no_answers
+            .take_if(|_| ended.successes > 0 || ended.failures > 0);
         // `ended` has each call by its result, a slow one too. `calls`, below, has a slow call only
         // as slow.
         if input.ended().summary.successes > 0 {

@@ -92,6 +92,7 @@ impl Circuit {
             // Stores in the incident how many calls have succeeded before and under its limits, so
             // that operators see whether the limits help. It changes no decision.
             (Action::Measure(effect), _) => self.set_limit_effect(*effect),
+            (Action::NoteUnanswered(no_answers), _) => fleet.no_answers = no_answers.map(Box::new),
             _ => {}
         }
         None

@@ -64,6 +64,7 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
             details: ReportDetails {
                 load: Some(load),
                 client_errors: Default::default(),
+                unanswered: None,
                 times: match level.has_failure_times() {
                     true => FailureTimes {
                         timed_out_after_ms: 700,

@@ -127,6 +127,7 @@ impl<'a> Arguments<'a> {
             successes: self.number("offline_successes")?.unwrap_or(0),
         };
         let mut details = ReportDetails {
+            unanswered: None,
             classes,
             retry_after_ms: self.duration("retry_after")?,
             sample: self.text("sample").map(sample).transpose()?,

@@ -147,6 +147,7 @@ impl Item {
             }
         }
         let details = ReportDetails {
+            unanswered: None,
             sample: self.sample,
             classes,
             retry_after_ms: self.retry_after_ms,

@@ -304,6 +304,7 @@ impl ReferenceModel {
             mode: None,
             slow_failures: 0,
             wrong_requests: 0,
+            unanswered: None,
             client_errors: Default::default(),
             incident: None,
             shedding: None,

@@ -161,6 +161,7 @@ fn reports_are_converted_with_all_fields() {
         [("host".to_owned(), "a".to_owned())].into()
     );
     let details = ReportDetails {
+        unanswered: None,
         sample: Some(Sample {
             calls: 30,
             failures: 20,
@@ -276,6 +277,7 @@ fn single_outcomes_are_converted_to_reports() {
     assert_eq!(batch.items[0].reason.as_deref(), Some("timeout"));
     assert_eq!(batch.session.map(|stamp| stamp.sequence), Some(1));
     let details = ReportDetails {
+        unanswered: None,
         sample: None,
         classes: vec![("503".into(), 1)],
         retry_after_ms: Some(5),

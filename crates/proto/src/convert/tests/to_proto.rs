@@ -158,6 +158,7 @@ fn details() -> EventDetails {
             ..Summary::default()
         }),
         report: Some(Box::new(ReportDetails {
+            unanswered: None,
             sample: Some(Sample {
                 calls: 14,
                 failures: 15,
@@ -330,6 +331,7 @@ fn circuits_are_converted_with_all_fields() {
         reported_failures: 31,
     };
     let status = CircuitStatus {
+        unanswered: None,
         name: CircuitName::new(None, "i").unwrap(),
         state: StateName::Open,
         generation: 2,
@@ -401,6 +403,7 @@ fn circuits_are_converted_with_all_fields() {
         last_finding: None,
     };
     let expected = v1::Circuit {
+        unanswered: None,
         condition: v1::Condition::Forced.into(),
         replicated_condition: v1::Condition::Forced.into(),
         condition_incomplete: false,

@@ -162,6 +162,7 @@ impl ReferenceModel {
             | Action::ConfirmRecovery
             | Action::Remember(_)
             | Action::EndThrottling
+            | Action::NoteUnanswered(_)
             | Action::Measure(_) => {}
             Action::Resume { client } => drop(fleet.stops.remove(&client)),
             Action::OrderProbes(order) => fleet.order = (!is_closed).then_some(order),

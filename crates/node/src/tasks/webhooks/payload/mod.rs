@@ -130,6 +130,7 @@ fn summary(change: &Change) -> String {
                         "rejects the calls of most clients",
                     Trigger::Suspension(_) => "rejects most calls",
                     Trigger::WrongRequests { .. } => "gets only wrong requests",
+                    Trigger::Unanswered { .. } => "gets no answers",
                     _ => "opened",
                 },
                 second(change.time),

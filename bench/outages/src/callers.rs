@@ -1,4 +1,5 @@
-//! Generated loads whose callers cancel calls. A client sees only how long such a call has run.
+//! Generated callers of a healthy dependency, whose calls can look like trouble: they cancel calls,
+//! change their rate, or make wrong requests. One load has a real hang, for comparison.
 //!
 //! No call here delivers anything before its end, so no client can excuse it as a stream.
 
@@ -6,15 +7,15 @@ use std::ops::Range;
 
 use brama_core::policy::Policy;
 use rand::rngs::SmallRng;
-use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 
 use crate::fleet::{self, Setup};
 use crate::simulation::{Answer, Ending, Load, Request, exponential, log_normal};
 
-const LENGTH: f64 = 120.0;
-/// When the hang, the deployment and the downloads happen.
-const EVENT: Range<f64> = 40.0..72.0;
+const LENGTH: f64 = 100.0;
+/// Until its start all calls are quick, so the circuit has regular successes. Most causes then last
+/// for the rest of the run, which is long enough for a page. The others last for this time.
+const EVENT: Range<f64> = 15.0..47.0;
 /// The time of a quick call.
 const QUICK: f64 = 0.02;
 /// The time after which the caller of a hanging call gives up.
@@ -22,31 +23,49 @@ const OUTER_TIMEOUT: f64 = 1.0;
 /// The time after which a long poll is answered if nothing has happened.
 const POLL_TIME: f64 = 20.0;
 
-/// Why callers cancel their calls.
+/// What the callers do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// A slow call gets a twin, and is cancelled when that has succeeded.
     Hedging,
+    /// Each call is a hedge, which loses against another provider after a scattered time.
+    LosingHedges,
     /// Calls take seconds, and a third of the users leave before the end.
     UsersLeave,
+    /// All users leave after a scattered time.
+    AllLeave,
     /// A request makes eight long calls at once, and a fifth of the requests are cancelled.
     Groups,
     /// A deployment cancels the ten long polls of one process after another.
     LongPolls,
-    /// Downloads of seconds take the place of quick calls, and a fifth of the users leave.
-    Downloads,
+    /// Each process has one consumer, which cancels each idle poll after the same time.
+    IdlePolls,
+    /// Each process has one poll that is never answered.
+    EndlessPoll,
+    /// Bursts of calls follow long silences.
+    Bursts,
+    /// The rate of the calls rises twentyfold, as in the morning.
+    Ramp,
+    /// Up to all calls raise an error for a 4xx.
+    ClientErrors,
     /// The dependency hangs, and a timeout around the guard cancels each call.
     Hang,
 }
 
 impl Cause {
     /// Those with a dependency that works.
-    pub const HARMLESS: [Self; 5] = [
+    pub const HARMLESS: [Self; 11] = [
         Self::Hedging,
+        Self::LosingHedges,
         Self::UsersLeave,
+        Self::AllLeave,
         Self::Groups,
         Self::LongPolls,
-        Self::Downloads,
+        Self::IdlePolls,
+        Self::EndlessPoll,
+        Self::Bursts,
+        Self::Ramp,
+        Self::ClientErrors,
     ];
 }
 
@@ -61,14 +80,19 @@ pub struct Counts {
     pub doomed: u32,
     /// Those of them that were made.
     pub cancelled: u32,
+    /// The incidents, each of which pages.
+    pub incidents: usize,
 }
 
 /// Sends the load of a seed through Brama.
 pub fn run(cause: Cause, policy: Policy, seed: u64) -> Counts {
     let mut load = Calls::generate(cause, seed);
     let setup = Setup::new(policy, load.counts.clients);
-    fleet::simulate(&mut load, seed, &setup);
-    load.counts
+    let incidents = fleet::simulate(&mut load, seed, &setup).incidents.len();
+    Counts {
+        incidents,
+        ..load.counts
+    }
 }
 
 struct Calls {
@@ -95,6 +119,18 @@ fn calls_of_request(cause: Cause, at: f64, long: f64, dice: &mut SmallRng) -> Ve
     let quick = QUICK * log_normal(0.3, dice);
     let slow = long * log_normal(0.5, dice);
     match cause {
+        _ if at < EVENT.start => vec![(at, call(quick, f64::INFINITY))],
+        Cause::LosingHedges => vec![(at, call(f64::INFINITY, long / 4.0 * dice.random_range(0.7..2.1)))],
+        Cause::AllLeave => vec![(at, call(f64::INFINITY, long * dice.random_range(0.3..1.8)))],
+        Cause::IdlePolls | Cause::EndlessPoll => Vec::new(),
+        Cause::Bursts if at % (5.0 * long) > 1.0 => Vec::new(),
+        Cause::Bursts => {
+            Vec::from([(); 20].map(|()| (at, call(quick * log_normal(1.0, dice), f64::INFINITY))))
+        }
+        Cause::ClientErrors if EVENT.contains(&at) && dice.random_bool((long / 6.0).min(1.0)) => {
+            let ending = Ending::Raised([400, 401, 403, 404, 409, 422][dice.random_range(0..6)]);
+            vec![(at, Answer { ending, took: quick })]
+        }
         Cause::Hedging if dice.random_bool(0.1) => {
             let delay = long / 8.0;
             let loser = call(f64::INFINITY, delay + quick + 0.001);
@@ -109,7 +145,6 @@ fn calls_of_request(cause: Cause, at: f64, long: f64, dice: &mut SmallRng) -> Ve
             };
             Vec::from([(); 8].map(|()| (at, call(slow * log_normal(0.2, dice), patience))))
         }
-        Cause::Downloads if at >= EVENT.start => vec![(at, call(slow, 4.5 * long * exponential(dice)))],
         Cause::Hang if EVENT.contains(&at) => vec![(at, call(f64::INFINITY, OUTER_TIMEOUT))],
         _ => vec![(at, call(quick, f64::INFINITY))],
     }
@@ -135,15 +170,12 @@ impl Calls {
     fn generate(cause: Cause, seed: u64) -> Self {
         let dice = &mut SmallRng::seed_from_u64(seed);
         let clients = [1, 3, 12][(seed % 3) as usize];
-        let rates: &[f64] = if cause == Cause::Hang {
-            &[15.0]
-        } else {
-            &[0.3, 2.0, 10.0]
+        // Of each process.
+        let rate = match cause {
+            Cause::Hang => 15.0,
+            _ => dice.random_range(1.0..12.0) / clients as f64,
         };
-        let (rate, long) = (
-            rates.choose(dice).copied().unwrap_or(1.0),
-            dice.random_range(2.0..8.0),
-        );
+        let long = dice.random_range(2.0..8.0);
         let mut all = Vec::new();
         for client in 0..clients {
             let mut own = Vec::new();
@@ -154,8 +186,22 @@ impl Calls {
                 let mut at = exponential(dice) / rate;
                 while at < LENGTH {
                     own.extend(calls_of_request(cause, at, long, dice));
-                    at += exponential(dice) / rate;
+                    let factor = match cause {
+                        Cause::Ramp => (0.2 + (at - EVENT.end) / long).clamp(0.2, 4.0),
+                        _ => 1.0,
+                    };
+                    at += exponential(dice) / rate / factor;
                 }
+            }
+            let mut at = EVENT.start + dice.random::<f64>();
+            while at < LENGTH && matches!(cause, Cause::IdlePolls | Cause::EndlessPoll) {
+                let wait = if cause == Cause::IdlePolls {
+                    long / 4.0
+                } else {
+                    LENGTH
+                };
+                own.push((at, call(f64::INFINITY, wait)));
+                at += wait + 0.001;
             }
             all.extend(own.into_iter().map(|(at, answer)| (at, client, answer)));
         }
