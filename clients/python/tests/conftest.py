@@ -57,8 +57,12 @@ class Dependency(BaseHTTPRequestHandler):
             path = "503" if "Authorization" in self.headers else "401"
         if path == "hang-up":
             return
-        self.send_response_only({"no-body": 200, "late-clock": 503}.get(path) or int(path))
+        self.send_response_only({"no-body": 200, "late-clock": 503, "proxy": 503}.get(path) or int(path))
         self.send_header("Content-Length", "9" if path == "no-body" else "0")
+        if path == "302":
+            self.send_header("Location", self.path.rpartition("/")[0])
+        if path == "proxy":
+            self.send_header("Brama-Rejected", "open")
         if path == "429":
             self.send_header("Retry-After", "300")
         if path == "late-clock":

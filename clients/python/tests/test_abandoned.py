@@ -1,16 +1,15 @@
-"""A cancelled call is a timeout only if it has hung. Time is virtual here."""
+"""A cancelled call is no failure, and a hang is throttled. Time is virtual here."""
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, nullcontext, suppress
+from contextlib import nullcontext, suppress
 from typing import Any
 
-import httpx
 import pytest
 from clocks import Clock
 
-from brama import Circuit, Client, Policy
-from support import reason_of, totals
+from brama import Circuit, Client, Policy, Rejected
+from support import totals
 
 HANG = 10_000
 Story = Callable[[Circuit], Awaitable[object]]
@@ -94,29 +93,86 @@ def circuit(request: pytest.FixtureRequest, brama_client: Client) -> Circuit:
     return brama_client.circuit("bank", request.param)
 
 
-def test_a_hang_under_an_outer_timeout_opens_the_circuit(circuit: Circuit) -> None:
-    tell(circuit, lambda circuit: leave(call(circuit, HANG), 1), 5)
-    assert totals(circuit) == (1, 5, 0, 0)
-    assert reason_of(circuit) == "abandoned after 1.000 s"
+def overlap(circuit: Circuit, work: Callable[[int], Awaitable[object]], count: int = 160) -> list[Rejected]:
+    """Begins five calls per second, and returns their rejections."""
+
+    async def main() -> list[Rejected]:
+        tasks = []
+        for number in range(count):
+            tasks.append(asyncio.ensure_future(work(number)))
+            await asyncio.sleep(0.2)
+        ends = await asyncio.gather(*tasks, return_exceptions=True)
+        assert all(end is None or isinstance(end, Rejected) for end in ends), ends
+        return [end for end in ends if isinstance(end, Rejected)]
+
+    return Clock(circuit).run(main())
 
 
-def test_a_guard_in_a_context_manager_can_hang(circuit: Circuit) -> None:
-    @asynccontextmanager
-    async def transaction() -> AsyncIterator[None]:
-        async with circuit.guard():
-            yield
+def test_a_hang_under_an_outer_timeout_is_throttled_until_an_answer(circuit: Circuit) -> None:
+    rejections = overlap(circuit, lambda n: leave(call(circuit, HANG if n < 140 else 0.02), 1))
+    assert 100 <= len(rejections) <= 110
+    assert {rejected.cause for rejected in rejections} == {"unanswered"}
+    assert "brama mode NAME forced_closed" in str(rejections[0])
+    successes, failures, *_ = totals(circuit)
+    assert (successes >= 15, failures, circuit.state) == (True, 0, "closed")
 
-    async def hang() -> None:
-        async with transaction():
+
+def test_a_transaction_that_hangs_is_throttled(circuit: Circuit) -> None:
+    class Connection:
+        execute = staticmethod(asyncio.sleep)
+
+    async def transact() -> None:
+        connection: Any
+        async with circuit.call(nullcontext, Connection()) as connection:
+            await connection.execute(HANG)
+
+    assert len(overlap(circuit, lambda _: leave(transact(), 1))) > 100
+
+
+@pytest.mark.parametrize("wait", [lambda n: 1 + n * 0.618 % 1 * 5, lambda _: 0.2])
+def test_scattered_and_short_waits_cause_no_rejection(circuit: Circuit, wait: Callable[[int], float]) -> None:
+    assert not overlap(circuit, lambda n: leave(call(circuit, HANG), wait(n)))
+
+
+def test_an_item_of_a_stream_is_an_answer(circuit: Circuit) -> None:
+    assert not overlap(circuit, lambda _: leave(read(circuit, [0.1, HANG]), 1))
+
+
+def test_a_single_polling_loop_is_never_rejected(circuit: Circuit) -> None:
+    tell(circuit, lambda circuit: leave(call(circuit, HANG), 1.3), 30)
+    assert totals(circuit) == (1, 0, 30, 0)
+
+
+def test_one_of_eight_staggered_polls_always_waits_for_a_message(circuit: Circuit) -> None:
+    polling, gaps = [0], []
+
+    async def poll() -> None:
+        polling[0] += 1
+        try:
             await asyncio.sleep(HANG)
+        finally:
+            polling[0] -= 1
 
-    tell(circuit, lambda _: leave(hang(), 1), 1)
-    assert totals(circuit) == (1, 1, 0, 0)
+    async def consume(number: int) -> None:
+        await asyncio.sleep(number * 0.16)
+        while True:
+            try:
+                await leave(circuit.call_async(poll), 1.3)
+            except Rejected as rejected:
+                await asyncio.sleep(rejected.retry_after or 0.001)
 
+    async def main() -> None:
+        consumers = [asyncio.ensure_future(consume(number)) for number in range(8)]
+        for _ in range(1000):
+            await asyncio.sleep(0.0317)
+            gaps.append(not polling[0])
+        for consumer in consumers:
+            consumer.cancel()
+        await asyncio.wait(consumers)
 
-def test_a_stream_that_stops_is_a_timeout(circuit: Circuit) -> None:
-    tell(circuit, lambda circuit: leave(read(circuit, [0.1, 0.1, HANG]), 1), 1)
-    assert totals(circuit) == (1, 1, 0, 0)
+    Clock(circuit).run(main())
+    assert totals(circuit)[3] > 0
+    assert not any(gaps)
 
 
 @pytest.mark.parametrize("story", HARMLESS)
@@ -126,37 +182,8 @@ def test_a_caller_can_leave(circuit: Circuit, story: str) -> None:
 
 
 def test_calls_that_are_cancelled_together_count_once(circuit: Circuit) -> None:
-    tell(circuit, lambda circuit: leave(asyncio.gather(*(call(circuit, HANG) for _ in range(20))), 30), 1)
-    assert (totals(circuit), circuit.state) == ((1, 1, 19, 0), "closed")
-
-
-def test_a_limit_that_repeats_counts_after_a_slow_success(circuit: Circuit) -> None:
-    tell(circuit, lambda circuit: leave(call(circuit, HANG), 1), 3, normal=0.7)
-    assert totals(circuit) == (1, 2, 1, 0)
-
-
-def test_calls_that_are_cancelled_one_by_one_count_once(circuit: Circuit) -> None:
-    tell(
-        circuit,
-        lambda circuit: asyncio.gather(*(leave(call(circuit, HANG), 5 + n / 10) for n in range(5))),
-        1,
-    )
-    assert totals(circuit) == (1, 1, 4, 0)
-
-
-def test_an_outage_does_not_erase_the_normal_duration(circuit: Circuit) -> None:
-    tell(circuit, lambda circuit: leave(call(circuit, HANG), 2000), 3)
-    assert totals(circuit) == (1, 3, 0, 0)
-
-
-def test_without_a_success_nothing_is_known(circuit: Circuit) -> None:
-    async def story(circuit: Circuit) -> None:
-        await call(circuit, 0.02, httpx.Response(401))
-        await asyncio.sleep(0.1)
-        await leave(call(circuit, HANG), 30)
-
-    tell(circuit, story, 1, normal=None)
-    assert totals(circuit) == (1, 0, 1, 0)
+    tell(circuit, lambda circuit: leave(asyncio.gather(*(call(circuit, HANG) for _ in range(20))), 30), 4)
+    assert totals(circuit) == (1, 0, 80, 0)
 
 
 @pytest.mark.parametrize(("limit", "after", "failures"), [(5, 1, 0), (0.1, 0.2, 1)])
@@ -164,22 +191,3 @@ def test_a_drop_limit_wins(brama_client: Client, limit: float, after: float, fai
     circuit = brama_client.circuit("bank", drop_limit=limit)
     tell(circuit, lambda circuit: leave(call(circuit, HANG), after), 1)
     assert totals(circuit) == (1, failures, 1 - failures, 0)
-
-
-@pytest.mark.parametrize("normal", [None, 0.02])
-@pytest.mark.parametrize("queries", [5 * [0.8], [1.2, HANG], [0.8, HANG], [HANG]])
-def test_slow_transactions_open_the_circuit(
-    brama_client: Client, queries: list[float], normal: float | None
-) -> None:
-    class Connection:
-        execute = staticmethod(asyncio.sleep)
-
-    async def transact(circuit: Circuit) -> None:
-        connection: Any
-        async with circuit.call(nullcontext, Connection()) as connection:
-            for query in queries:
-                await connection.execute(query)
-
-    circuit = brama_client.circuit("db", timeout=2)
-    tell(circuit, lambda circuit: leave(transact(circuit), 3), 5, normal)
-    assert circuit.state == "open"

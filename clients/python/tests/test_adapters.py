@@ -69,6 +69,26 @@ def test_a_rejection_keeps_its_cause(client: Client, url: str, get: Callable[[Ci
     assert caught.value.state == "open"
 
 
+@pytest.mark.parametrize("library", ["requests", "httpx"])
+def test_a_redirect_that_is_followed_is_no_sign_of_health(client: Client, url: str, library: str) -> None:
+    follow = "allow_redirects" if library == "requests" else "follow_redirects"
+    # The first redirect is a success, because nothing has shown yet that the library follows it.
+    for status, follows, counts in ((503, True, (1, 4)), (200, True, (5, 0)), (503, False, (4, 0))):
+        circuit = client.circuit(f"{library} {status} {follows}")
+        with session_of(library, circuit) as session:
+            for _ in range(4):
+                session.get(f"{url}/{status}/302", **{follow: follows})
+        assert totals(circuit)[:2] == counts
+
+
+def test_a_rejection_by_the_proxy_is_ignored(client: Client, url: str) -> None:
+    circuit = client.circuit("behind a proxy", Policy(max_attempts=1))
+    assert with_requests(circuit, f"{url}/proxy") == 503
+    with pytest.raises(httpx.HTTPStatusError):
+        circuit.call(lambda: httpx.get(f"{url}/proxy", trust_env=False).raise_for_status())
+    assert totals(circuit) == (0, 0, 2, 0)
+
+
 def session_of(library: str, circuit: Circuit) -> Any:
     if library == "httpx":
         return brama.httpx.guard(httpx.Client(), circuit)

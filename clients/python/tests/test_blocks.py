@@ -51,9 +51,9 @@ def taking(clock: Clock, share: float, error: type[BaseException] | None = None)
         (0, None, 1.1, None, FAILURE),
         (5, None, 0.9, None, SUCCESS),
         (0, None, 1.1, asyncio.CancelledError, FAILURE),
-        (0.6, None, 0.6, asyncio.CancelledError, FAILURE),
+        (0.6, None, 0.6, asyncio.CancelledError, IGNORED),
         (0, None, 0.9, asyncio.CancelledError, IGNORED),
-        (1.1, asyncio.CancelledError, 0, None, FAILURE),
+        (1.1, asyncio.CancelledError, 0, None, IGNORED),
         (1.1, asyncio.CancelledError, 5, None, FAILURE),
         (0.9, asyncio.CancelledError, 0.9, None, IGNORED),
         (5, GeneratorExit, 0, None, IGNORED),
@@ -62,7 +62,7 @@ def taking(clock: Clock, share: float, error: type[BaseException] | None = None)
         (0, ValueError, 0, KeyError, IGNORED),
     ],
 )
-def test_only_a_hang_is_a_timeout(
+def test_only_an_exit_that_passes_the_timeout_is_one(
     brama_client: Client,
     block: float,
     block_error: type[BaseException] | None,

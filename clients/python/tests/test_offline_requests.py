@@ -15,13 +15,15 @@ ADAPTIVE = Policy(adaptive=True, max_attempts=2)
 MISSING = ApiError(status=404)
 WRONG = [
     MISSING,
+    *(ApiError(status=status) for status in (401, 403)),
     declined(),
     pymysql.IntegrityError(1062, "Duplicate entry"),
     grpc.aio.AioRpcError(grpc.StatusCode.NOT_FOUND, None, None),
     typed("jobs.Group", "", exceptions=[MISSING, declined()]),
 ]
 FAULTS = [
-    *(ApiError(status=status) for status in (401, 403, 408, 429, 503)),
+    *(ApiError(status=status) for status in (408, 429, 503)),
+    ApiError(status=401, code="invalid_api_key"),
     ApiError(status=400, headers={"Retry-After": "1"}),
     caused(ApiError(status=404), ConnectionResetError()),
     pymysql.OperationalError(1040, "Too many connections"),
@@ -39,10 +41,10 @@ def state_after(error: Exception, policy: Policy, **settings: Any) -> str:
 
 
 @pytest.mark.parametrize("error", WRONG)
-def test_only_the_built_in_policy_counts_a_wrong_request(error: Exception) -> None:
+def test_no_policy_counts_a_wrong_request(error: Exception) -> None:
     assert state_after(error, ADAPTIVE) == "closed"
     assert state_after(error, ADAPTIVE, endpoints="127.0.0.1:1") == "closed"
-    assert state_after(error, Policy(max_attempts=2)) == "open"
+    assert state_after(error, Policy(max_attempts=2)) == "closed"
 
 
 @pytest.mark.parametrize("error", FAULTS)

@@ -106,3 +106,29 @@ def test_uwsgi_forks_a_master_without_threads(
     until(lambda: circuit.status().successes, {"$min": 1})
     circuit.open()
     until(get, b"rejected")
+
+
+SUBINTERPRETER = """
+from concurrent.futures import InterpreterPoolExecutor
+
+def work():
+    import brama
+    client, ran = brama.Client(acquire_timeout=40), []
+    for name in ["stopped", "subinterpreter"] * 10:
+        try:
+            client.circuit(name).call(ran.append, name)
+        except brama.Rejected:
+            pass
+    client.flush(30)
+    return ran.count("stopped")
+
+with InterpreterPoolExecutor(1) as pool:
+    print(pool.submit(work).result())
+"""
+
+
+def test_a_subinterpreter_obeys_and_reports(client: Client) -> None:
+    client.circuit("stopped").register()
+    client.circuit("stopped").open()
+    assert run(SUBINTERPRETER) == "0"
+    assert client.circuit("subinterpreter").status().successes == 10

@@ -4,7 +4,7 @@ import asyncio
 import socket
 import threading
 import time
-from collections.abc import AsyncIterator, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack
 from math import ceil, inf
 from typing import Any
@@ -128,32 +128,6 @@ def test_a_blocked_loop_excuses_a_timeout_only_if_it_took_most_of_the_call(
         asyncio.get_running_loop().call_later(0.15, clock.advance, seconds)
         with pytest.raises(CallTimeout):
             await circuit.call_async(asyncio.sleep, 60)
-
-    clock.run(main())
-    assert totals(circuit) == counts
-
-
-@pytest.mark.parametrize(("blocked", "counts"), [(True, (1, 0, 1, 0)), (False, (1, 1, 0, 0))])
-def test_a_blocked_loop_excuses_the_silence_of_a_stream(
-    brama_client: Client, clock: WatchedClock, blocked: bool, counts: tuple[int, ...]
-) -> None:
-    circuit = brama_client.circuit("feed")
-
-    async def chunks() -> AsyncIterator[None]:
-        for gap in [*22 * [0.1], 60]:
-            await asyncio.sleep(gap)
-            yield
-
-    async def read() -> None:
-        async for _ in circuit.call(chunks):
-            pass
-
-    async def main() -> None:
-        await circuit.call_async(asyncio.sleep, 0.01)
-        clock.advance(0.01)  # A success at the same instant would excuse the stream.
-        asyncio.get_running_loop().call_later(2.25, clock.advance, float(blocked))
-        with pytest.raises(asyncio.TimeoutError):
-            await asyncio.wait_for(read(), 3)
 
     clock.run(main())
     assert totals(circuit) == counts

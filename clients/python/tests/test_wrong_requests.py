@@ -26,6 +26,10 @@ def reason_after(error: Exception, **settings: object) -> object:
     return entry_after(lambda: throw(error), reasons="text", **settings)["reason"]
 
 
+def test_the_codes_of_revoked_keys_are_the_listed_ones() -> None:
+    assert set(LISTS["revoked_keys"]) == wrong_requests._REVOKED_KEYS
+
+
 @pytest.mark.parametrize(("database", "driver"), DRIVERS.items())
 def test_a_listed_number_replaces_the_text(database: str, driver: str) -> None:
     for number in {number for name in DRIVERS for number in LISTS[name]}:

@@ -13,6 +13,8 @@ _EXPLANATIONS = {
     "ramp": "the circuit has just closed, and allows only a part of the calls",
     "hold": "the calls of this client have failed, and the cluster has not answered yet",
     "offline": "this client decides without the cluster",
+    "unanswered": "the last calls of this client were cancelled after the same wait, without an answer; "
+    "if they are long polls, exempt the circuit with `brama mode NAME forced_closed`",
 }
 
 
@@ -45,7 +47,7 @@ class Rejected(BramaError):
 
     @property
     def cause(self) -> str:
-        """One of open, half_open, forced, suspended, shedding, ramp, hold and offline."""
+        """open, half_open, forced, suspended, shedding, ramp, hold, offline or unanswered."""
         return self._cause or self.state
 
     def __str__(self) -> str:

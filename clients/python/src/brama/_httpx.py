@@ -11,6 +11,7 @@ from ._api.adapters import Upload, classify_headers
 from ._api.attempt import Attempt
 from ._api.decorator import run_part
 from ._api.later import Owner, run_async
+from ._api.redirects import admit_after_redirect, note_redirect
 from ._circuit import Circuit
 from ._errors import Rejected, convert_rejection
 
@@ -31,7 +32,7 @@ class Guard:
     def send(self, request: Any) -> Any:
         transport, attempt = self._transport(_library(request).HTTPTransport), self._begin(request)
         with _rejections_as_transport_errors(request):
-            if not attempt.admit_at_once():
+            if not (admit_after_redirect(attempt, request.url) or attempt.admit_at_once()):
                 attempt.wait()
             with _own_upload(attempt, request):
                 response = run_part(attempt, lambda: transport.handle_request(request))
@@ -41,7 +42,7 @@ class Guard:
         transport, attempt = self._transport(_library(request).AsyncHTTPTransport), self._begin(request)
         attempt.join_task()
         with _rejections_as_transport_errors(request):
-            if not attempt.admit_at_once():
+            if not (admit_after_redirect(attempt, request.url) or attempt.admit_at_once()):
                 await attempt.wait_async()
             with _own_upload(attempt, request):
                 response = await run_async(attempt, lambda: transport.handle_async_request(request), False)
@@ -56,6 +57,7 @@ class Guard:
     def _follow(self, attempt: Attempt, request: Any, response: Any, body: type, base: type) -> Any:
         owner = Owner(attempt, "successes")
         classify_headers(attempt, request, response, self._is_failure)
+        note_redirect(attempt, request.url, response)
         if response.is_closed or response.status_code == 101:
             attempt.succeed()
         elif not attempt.ended:

@@ -12,9 +12,9 @@ from urllib.parse import urlencode
 
 from ._base.log import log
 from ._base.wire import Json, encode, key_of
-from ._errors import ClusterError
+from ._errors import ClusterError, ConfigError
 from ._session.link import no_quorum
-from ._session.process import is_uwsgi_master
+from ._session.process import forbids_daemon_threads, is_uwsgi_master
 from ._session.runtime import Runtime
 from ._session.threads import new_thread
 from ._transport.connection import Connection
@@ -69,6 +69,8 @@ class Subscription:
         self._keys = {key_of(name) for name in query["names"]}
         self._started, self._stopped, self._offered = threading.Event(), threading.Event(), threading.Event()
         self._local: deque[Event] = deque()
+        if forbids_daemon_threads():
+            raise ConfigError("a subscription needs a daemon thread: subscribe in the main interpreter")
         self._connection = None if runtime.shared.alone else runtime.link.connect()
         if self._connection and is_uwsgi_master():
             log.warning("a subscription in the master of uWSGI can make workers hang: use `postfork`")

@@ -10,6 +10,7 @@ from requests.adapters import BaseAdapter, HTTPAdapter
 from ._api.adapters import Upload, classify_headers
 from ._api.decorator import run_part
 from ._api.later import Owner
+from ._api.redirects import admit_after_redirect, note_redirect
 from ._circuit import Circuit
 from ._errors import Rejected, convert_rejection
 from ._outcome.failure import is_failure_status
@@ -48,7 +49,7 @@ class Adapter(BaseAdapter):
         circuit = self._circuit if isinstance(self._circuit, Circuit) else self._circuit(request)
         attempt, body = circuit._begin(), request.body
         try:
-            if not attempt.admit_at_once():
+            if not (admit_after_redirect(attempt, request.url) or attempt.admit_at_once()):
                 attempt.wait()
             if hasattr(body, "read") or isinstance(body, Iterator):
                 request.body = cast(Any, Upload(attempt, body))
@@ -65,6 +66,7 @@ class Adapter(BaseAdapter):
         # Authentication repeats a request through this.
         response.connection = cast(Any, self)
         classify_headers(attempt, request, response, self._is_failure)
+        note_redirect(attempt, request.url, response)
         if stream or response._content is not False:
             attempt.succeed()
         elif not attempt.ended:

@@ -58,6 +58,8 @@ def decide(gate: Gate, caller: Caller, call: Running) -> Ticket | float:
         # 6. Half-open.
         if view.admit == "ask":
             return _decide_probe(gate, call, caller, now)
+        # 9. Throttle. It is checked here, because a call that passes the limit has taken a slot.
+        _obey_throttle(gate, call, now)
         # 7. Shedding and its limit. An inner call passes with its outer call.
         if call.cohort is SHARED_SLOT and view.shed_share is not None:
             return state.ticket
@@ -71,7 +73,7 @@ def decide(gate: Gate, caller: Caller, call: Running) -> Ticket | float:
         # 8. Ramp.
         elif (share := view.admitted_share(now)) < 1 and shared.random() >= share:
             raise _reject(gate, view.state, "the circuit has just closed", _RETRY_SOON, now, "ramp")
-        # 9. Admit.
+        # 10. Admit.
         return state.ticket
 
 
@@ -136,6 +138,7 @@ def _decide_offline(
     if (choice := state.offline_choice()) == "reject":
         raise _reject(gate, "open", "the cluster does not decide about this circuit now", 1, now)
     if choice == "allow" or breaker.state_at(now) == "closed":
+        _obey_throttle(gate, call, now)
         return state.ticket
     if breaker.state == "open":
         raise _reject(gate, "open", breaker.reason, breaker.retry_at - now, now)
@@ -177,6 +180,15 @@ def _without_probe_slot(
     raise _reject(gate, gate.state.name_at(now), reason, max(wait, _advise(gate, now)), now)
 
 
+def _obey_throttle(gate: Gate, call: Running, now: float) -> None:
+    """Rejects the call if it must not be the next one. An inner call passes with its outer call."""
+    if gate.throttles(now) and call.cohort is not SHARED_SLOT:
+        throttle = gate.unanswered.throttle
+        if wait := throttle.wait(now):
+            raise _reject(gate, "closed", None, wait, now, "unanswered")
+        throttle.admitted_at = now
+
+
 def _advise(gate: Gate, now: float) -> float:
     return gate.state.advice.give(gate.shared.random(), now)
 
@@ -190,7 +202,7 @@ def _shed(gate: Gate, now: float) -> Rejected:
 def _count(gate: Gate, state: str, reason: str | None, wait: float, now: float, cause: str) -> Rejected:
     """Counts a rejection, and returns its exception. `cause` is empty if the state is the cause."""
     gate.recorder.count_rejection(now)
-    if cause not in ("forced", "ramp", "shedding"):
+    if cause not in ("forced", "ramp", "shedding", "unanswered"):
         gate.state.own_breaker.add(1, False, gate.state.view.offline, now)
     rejected = Rejected(gate.label, state, reason, wait if wait < inf else None)
     rejected._cause = cause
@@ -201,7 +213,7 @@ def _reject(gate: Gate, state: str, reason: str | None, wait: float, now: float,
     """Like `_count`. It also tells the consumers and the log."""
     gate.readiness.on_rejection(wait, gate.watched, now)
     rejected = _count(gate, state, reason, max(wait, 0), now, cause)
-    if gate.state.breaker and not gate.shared.standalone:
+    if gate.state.breaker and not gate.shared.standalone and cause != "unanswered":
         rejected._cause = "suspended" if gate.state.suspended else "offline"
     elif cause == "shedding":
         rejected._shedding = gate.state.view.shed_reason

@@ -6,8 +6,8 @@ Most calls change no decision, and take shortcuts: the ticket in `fast` skips `d
 success only increments a counter, and a `Streak` stores the calls after a failure. All other
 outcomes take the general path in `end`. While the circuit is open, `refusal` skips `decide`.
 
-`is_probing`, `end`, `fail_quietly` and `succeed` take the client's lock. `delays_siblings` needs no
-lock. The other methods need it.
+`is_probing`, `end`, `fail_quietly`, `succeed`, `on_answer` and `on_unanswered_end` take the
+client's lock. `delays_siblings` needs no lock. The other methods need it.
 """
 
 from collections.abc import Callable
@@ -19,7 +19,6 @@ from .._base.wire import Json, key_of
 from .._outcome.failure import TIMEOUT
 from .._outcome.verdict import Failure, Kind
 from .backlog import Backlog
-from .hangs import Hangs
 from .offline_breaker import OfflineBreaker
 from .permits import Permits
 from .readiness import Readiness
@@ -28,6 +27,7 @@ from .registration import Registration
 from .rejection_log import Rejections
 from .shared import Shared
 from .state import State
+from .throttle import MIN_WAIT, Throttle
 from .ticket import Refusal, Running, Ticket
 from .timers import Timers
 from .view import Reporting, View, offline_view
@@ -68,7 +68,7 @@ class Gate:
         # The functions that wake the calls which wait for a decision.
         self.waiters: set[Callable[[], None]] = set()
         self.rejections = Rejections(self.label)
-        self.backlog, self.hangs = Backlog(), Hangs()
+        self.backlog, self.unanswered = Backlog(), self.recorder.unanswered
         self._lease: Callable[[], Lease | None] = _no_lease
         self.readiness = Readiness(shared, self.state, self.registration)
 
@@ -100,6 +100,30 @@ class Gate:
             return (self.state.breaker or self.state).probes.is_probing()
 
     # The end of a call
+
+    def on_answer(self) -> None:
+        """Follows a success, a failure or the first item of a stream."""
+        unanswered = self.unanswered
+        unanswered.has_answer = True
+        if unanswered.cancelled:
+            with self.shared.lock:
+                unanswered.cancelled, unanswered.throttle = 0, Throttle()
+                self.refresh(self.shared.now())
+
+    def on_unanswered_end(self, began: float, is_cancelled: bool) -> None:
+        """Follows a call that ends without an answer. `end` must come next."""
+        with self.shared.lock:
+            unanswered, now = self.unanswered, self.shared.now()
+            if is_cancelled and now - began >= MIN_WAIT:
+                unanswered.cancelled += 1
+                unanswered.throttle.on_cancel(began, now)
+            else:
+                unanswered.throttle.on_other_end()
+
+    def throttles(self, now: float) -> bool:
+        """Whether the throttle decides about the calls."""
+        is_allowed = self.shared.settings.on_unreachable == "allow" or now < self.state.view.mode_until
+        return self.unanswered.throttle.is_on and not is_allowed
 
     def succeed(self, call: Running) -> None:
         shared = self.shared
@@ -194,6 +218,7 @@ class Gate:
         else:
             admits_all = view.admit == "all" and view.limit is None and view.admitted_share(now) >= 1
             steady = admits_all and self.is_settled()
+        steady = steady and not self.throttles(now)
         self.fast = state.ticket if steady and self.watched else None
         self.refusal = None
         self.recorder.allow_quiet(steady)
@@ -217,7 +242,7 @@ class Gate:
             admits_all = view.admit == "all" and not (is_limited or self.state.hold)
             if now < view.ramp_until:  # No view announces the end of a ramp.
                 self.shared.work_queue.check(self.key, view.ramp_until)
-        if admits_all:
+        if admits_all and not self.throttles(now):
             self.shared.rejection_log.note(self.rejections, None, now)
 
     def changed(self) -> None:

@@ -20,6 +20,7 @@ from .shared import Shared
 from .state import Hold, Run, State
 from .streak import Streak
 from .ticket import UNCOUNTED, Running, Ticket
+from .unanswered import Unanswered
 
 # The least seconds between two reports that this client's own failure rate causes.
 _RATE_REPORT_GAP = 0.1
@@ -36,6 +37,7 @@ class Recorder:
         self.outcomes = Outcomes()
         self.load = Load(shared)
         self.offline_calls = OfflineCalls()
+        self.unanswered = Unanswered()
         # Whether the next success causes an early report.
         self.report_next_success = False
         self._shared, self._key, self._state, self._registration = shared, key, state, registration
@@ -75,6 +77,10 @@ class Recorder:
     def is_idle(self) -> bool:
         """Whether a regular report would find nothing."""
         return not (self._successes or self._rejections or self.streak) and self.outcomes.is_empty()
+
+    def has_news(self) -> bool:
+        """Whether a regular report can find outcomes, or calls without an answer."""
+        return bool(self.unanswered.running or self.unanswered.cancelled) or not self.is_idle()
 
     def allow_quiet(self, steady: bool) -> None:
         """Ends the streak, and decides whether the next successes can be quiet."""
@@ -287,14 +293,9 @@ class Recorder:
             self._count_for_rate(breaker, failure, now)
 
     def _is_spared(self, failure: Failure) -> bool:
-        """Whether it is a wrong request of an adaptive circuit, for which no user has a rule."""
-        view = self._state.view
-        return bool(
-            (self._registration.policy.get("adaptive") if view.missing else self._state.report.load)
-            and not failure.retry_after_ms
-            and is_wrong_request(failure.facts)
-            and not view.has_own_rule(failure.error_class)
-        )
+        """Whether it is a wrong request for which no user has a rule."""
+        has_rule = self._state.view.has_own_rule(failure.error_class)
+        return not (failure.retry_after_ms or has_rule) and is_wrong_request(failure.facts)
 
     def _share_of(self, failure: Failure | None) -> float:
         """The probability that a call with this end is sampled."""
@@ -389,6 +390,9 @@ class Recorder:
             shared.work_queue.hurry(self._key)
         elif generation and generation == view.generation:
             period = outcomes.period
+            # For a rate, a wrong request is a good call.
+            if failure and self._is_spared(failure):
+                kind, failure = "successes", None
             period.add(kind, count, failure, was_slow)
             period.began = min(period.began, now)
             if period.summary.calls >= self._state.report.every_calls:
@@ -408,4 +412,6 @@ class Recorder:
                 item["load"] = self.load.state(self._share, now)
         if offline_item := self.offline_calls.take(now):
             items.append((now, offline_item))
+        if regular and (unanswered_item := self.unanswered.take(now)):
+            items.append((now, unanswered_item))
         return items

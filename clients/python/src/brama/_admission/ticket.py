@@ -97,8 +97,6 @@ class Running:
     slot_owner: Running | None = None
     # The failures of the inner calls that share this call's slot.
     failures_inside = 0
-    # When the call has last delivered a head, a chunk or an item, and its longest time without one.
-    delivered_at, longest_gap = -inf, 0.0
     # The status from 400 to 499 of a response that counts as a success, or 0.
     client_error = 0
     # Whether the call has returned a query that has not run.

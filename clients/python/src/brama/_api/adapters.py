@@ -19,7 +19,6 @@ def classify_headers(
     if challenged and "Authorization" not in request.headers:
         attempt.end("ignored")  # As a success, it would separate the failures of the real requests.
     else:
-        attempt.note_delivery()
         judge(attempt, Head(status, headers), is_failure)
 
 

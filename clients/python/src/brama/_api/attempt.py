@@ -15,13 +15,12 @@ from .._admission.ticket import OVERDUE, Caller, Running, Ticket
 from .._base.log import log
 from .._base.loops import asyncio_loop, gevent_loop, in_event_loop, in_task, visible_deadline
 from .._errors import CallTimeout, Rejected
-from .._outcome.classifier import abandoned, classify_abandoned, classify_error
+from .._outcome.classifier import classify_abandoned, classify_error
 from .._outcome.failure import is_interruption, is_rejection_by
 from .._outcome.verdict import Failure, Kind, Verdict
 from .._rules import Outcome, Rules
 from .._session.runtime import Runtime
 from .limits import cancel_after, interrupt_after
-from .progress import Progress
 from .takers import goes_to_await
 from .waits import AsyncWakeup, Wakeup
 
@@ -84,12 +83,15 @@ class Attempt(Running):
     owns_slot = False
     # The recorder's `success_mark` when the call was admitted.
     success_mark = 0
-    # Whether the caller reads where the client cannot see it, as in the block of a websocket.
+    # Whether the call counts as running for the status, and whether it has delivered an item.
+    _is_waiting = _has_delivered = False
+    # Whether its caller has given up on the call.
+    _is_abandoned = False
+    # Whether the call can have delivered items unseen, as a block in a generator can.
     hides_deliveries = False
     _is_async = False
     # The call's `timeout`, once the caller's block has begun.
     _block_timeout = inf
-    _progress: Progress | None = None
     _caller: Caller
 
     def __init__(self, circuit: object, runtime: Runtime, gate: Gate, rules: Rules) -> None:
@@ -152,7 +154,13 @@ class Attempt(Running):
     def resume(self, ticket: Ticket, began: float, success_mark: int) -> Attempt:
         """Takes over a call that the fast path of a decorator has admitted."""
         self.ticket, self.began, self.success_mark = ticket, began, success_mark
+        self._is_waiting = True
         return self
+
+    def admit_with(self, ticket: Ticket) -> None:
+        """Admits a call that continues another one, as the request after a redirect does."""
+        self.began = self.gate.shared.now()
+        self._start(ticket)
 
     def wait(self) -> None:
         """Admits a call that `admit_at_once` has not."""
@@ -197,6 +205,8 @@ class Attempt(Running):
         """Begins the slot and the timers of an admitted call."""
         gate = self.gate
         self.ticket, self.success_mark = ticket, gate.recorder.success_mark
+        self._is_waiting = True
+        gate.unanswered.running.append(None)
         if gate.state.report.load:
             self._count_as_running()
         # What can be cancelled fails by `limit`, with an exception for its caller.
@@ -248,17 +258,10 @@ class Attempt(Running):
         """In the caller's block, time alone makes the call neither slow nor a failure."""
         if self.timeout:
             self._block_timeout = self.timeout
-            # The queries of a transaction are no deliveries. In an overload, each is merely slow.
-            if self.hides_deliveries:
-                self._progress = Progress(self.timeout, self.gate.shared.now, lambda: self.ended)
         if self.timed:
             with self.gate.shared.lock:
                 self.gate.timers.check(self, self.gate.shared.now())
                 self.slow_at = self.fail_at = inf
-
-    def end_block(self) -> None:
-        if self._progress:
-            self._progress.stop()
 
     def begin_exit(self) -> bool:
         """Lets the call fail if the exit of its block alone passes `timeout`. Returns if it can."""
@@ -271,9 +274,17 @@ class Attempt(Running):
         return True
 
     def note_delivery(self) -> None:
-        now = self.gate.shared.now()
-        self.longest_gap = max(self.longest_gap, now - max(self.began, self.delivered_at))
-        self.delivered_at = now
+        """An item of a stream or a part of a body is an answer."""
+        if not self._has_delivered:
+            self._has_delivered = True
+            self.end_wait()
+            self.gate.on_answer()
+
+    def end_wait(self) -> None:
+        """The call no longer counts as running: it has ended, or may flow without being seen."""
+        if self._is_waiting:
+            self._is_waiting = False
+            self.gate.unanswered.end_wait()
 
     def duration(self) -> float:
         return self.gate.shared.now() - self.began
@@ -289,9 +300,9 @@ class Attempt(Running):
             if self.cohort is not None:
                 # After its `timeout`, it has counted as a failure.
                 gate.load.end(self.cohort, now - self.began, self.counted or "successes")
+            self.end_wait()
+            gate.on_answer()
             gate.succeed(self)
-            if self.counted == "successes":
-                gate.hangs.on_success(self.began, now)
             if self.rules.on_call or self._runtime.needs_caller:
                 self._finish(_OUTCOMES.get(self.counted, "ignored"))
 
@@ -315,29 +326,10 @@ class Attempt(Running):
                 self.cancelled = is_interruption(error)
                 self.rejected_inside = is_rejection_by(str(self.gate), error)
         works = self.gate.recorder.success_mark > self.success_mark
-        duration = self.duration()
-        kind, failure = classify_error(self.rules, error, duration, works, in_block)
-        if kind == "ignored" and is_interruption(error) and not isinstance(error, _EXITS):
-            return self._as_hang() or (kind, failure)
-        return kind, failure
-
-    def _as_hang(self) -> Verdict | None:
-        """The timeout for a cancelled call, if its caller has given up on a hang."""
-        hangs, shared = self.gate.hangs, self.gate.shared
-        if self.rules.drop_limit is not None or self.counted or (shared.alone and not shared.standalone):
-            return None
-        with shared.lock:
-            if hangs.excuses(self, now := shared.now()):
-                return None
-            # A stall can be the whole silence of a stream, and yet a small part of its call.
-            since = max(self.began, self.delivered_at)
-            if 2 * shared.stalls.stalled(since, now, self.loop, self.task) > now - since:
-                return None
-            if self.hides_deliveries:
-                has_hung = bool(self._progress and self._progress.hangs())
-            else:
-                has_hung = hangs.is_overdue(self, self.rules.timeout, now)
-            return abandoned(now - self.began) if has_hung and hangs.begins_a_group(now) else None
+        self._is_abandoned = is_interruption(error) and not (
+            isinstance(error, _EXITS) or self.hides_deliveries
+        )
+        return classify_error(self.rules, error, self.duration(), works, in_block)
 
     def on_failed_fallback(self) -> None:
         """Says that the caller of a rejected call gets an exception after all."""
@@ -347,9 +339,9 @@ class Attempt(Running):
 
     def abandon(self) -> None:
         """Ends a call that was cancelled without an exception."""
-        self.cancelled = True
+        self.cancelled = self._is_abandoned = True
         if not self.ended:
-            self.end(*(self._as_hang() or classify_abandoned(self.rules, self.duration())))
+            self.end(*classify_abandoned(self.rules, self.duration()))
 
     def end(self, kind: Kind, failure: Failure | None = None, draw: float | None = None) -> None:
         """`draw` is the random number with which a fast path has declined the call, if any."""
@@ -359,9 +351,13 @@ class Attempt(Running):
             shown: Kind = "ignored" if kind == "successes" and (self.client_error or self.unrun) else kind
             if self.cohort is not None:
                 self.gate.load.end(self.cohort, self.duration(), shown, failure)
+            self.end_wait()
+            if kind != "ignored":
+                self.gate.on_answer()
+            elif not self._has_delivered:
+                # With a `drop_limit`, the program has said which cancellations matter.
+                self.gate.on_unanswered_end(self.began, self._is_abandoned and self.rules.drop_limit is None)
             self.gate.end(self, kind, failure, self.gate.shared.random() if draw is None else draw)
-            if shown == self.counted == "successes":
-                self.gate.hangs.on_success(self.began, self.gate.shared.now())
             self._finish(_OUTCOMES.get(self.counted, "ignored"))
 
     def _finish(self, outcome: Outcome) -> None:

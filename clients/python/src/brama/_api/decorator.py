@@ -148,6 +148,7 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
                 cohort, token = gate.load.begin(), outer.set(calls := (call,))
                 if timeout:
                     gate.load.timeout = timeout
+        (unanswered := gate.unanswered).running.append(None)
         try:
             result = function(*args, **kwargs)
         except BaseException as error:
@@ -159,7 +160,10 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
                 raise
             kind, failure = classify_error(rules, error, shared.now() - began, recorder.success_mark > mark)
             draw = shared.random()
-            if not (failure and gate.fail_quietly(ticket, began, failure, draw)):
+            if failure and gate.fail_quietly(ticket, began, failure, draw):
+                unanswered.end_wait()
+                gate.on_answer()
+            else:
                 Attempt(circuit, runtime, gate, rules).resume(ticket, began, mark).end(kind, failure, draw)
             raise
         finally:
@@ -174,7 +178,8 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
                 now = shared.now()
                 is_late = began < shared.stalls.resumed_at or now >= fail_at
                 if not is_late and recorder.count_quietly(ticket, draw):
-                    gate.hangs.on_success(began, now)
+                    unanswered.end_wait()
+                    gate.on_answer()
                     if call is not None:
                         call.ended = True
                         gate.timers.remove(call)

@@ -67,9 +67,14 @@ def _has_started(generator: Any) -> bool:
     return inspect.getasyncgenstate(generator) != inspect.AGEN_CREATED
 
 
+def _is_rpc_stream(call: object) -> bool:
+    return hasattr(call, "__next__") or hasattr(call, "__aiter__")
+
+
 def _follow_rpc(attempt: Attempt, call: Any) -> Any:
     """With `grpc.aio`, only a stand-in can raise `CallTimeout`, or see a reader leave its loop."""
-    attempt.hides_deliveries = hasattr(call, "__next__") or hasattr(call, "__aiter__")
+    if _is_rpc_stream(call):
+        attempt.end_wait()
     if attempt.timeout and not hasattr(call, "exception"):
         return Followed(attempt, call)
     # gRPC cancels a call that is garbage, so the callback must not keep it alive.
@@ -82,7 +87,7 @@ def _end_with(attempt: Attempt, future: Any) -> None:
         attempt.abandon()
     elif (error := future.exception()) is not None:
         attempt.raised(error)
-    elif attempt.hides_deliveries:
+    elif _is_rpc_stream(future):
         attempt.succeed()
     else:
         end_with_result(attempt, future.result())
@@ -171,7 +176,6 @@ async def _iterated_async(
     attempt = owner.attempt
     attempt.join_task()
     attempt.enter()
-    attempt.hides_deliveries = False
     sent, thrown = None, None
     try:
         while True:
@@ -199,10 +203,10 @@ async def _iterated_async(
 
 
 def _note_step(attempt: Attempt, value: object, is_block: bool) -> None:
-    if is_block:
-        attempt.hides_deliveries = not is_of_a_database(value)
-    else:
+    if not is_block:
         attempt.note_delivery()
+    elif not is_of_a_database(value):
+        attempt.end_wait()
 
 
 def _end_iteration(attempt: Attempt, error: BaseException, thrown: object, is_block: bool) -> None:
@@ -260,7 +264,8 @@ class Followed(_Awaitable):
         self._attempt.join_task()
         entered = await run_async(self._attempt, self._target.__aenter__, ends=False)
         self._attempt.enter()
-        self._attempt.hides_deliveries = not is_of_a_database(self._target, entered)
+        if not is_of_a_database(self._target, entered):
+            self._attempt.end_wait()
         # The block of a request reads its response. In any other, the time is the caller's own.
         if not isinstance(self._target, Coroutine):
             self._attempt.begin_block()
@@ -271,7 +276,6 @@ class Followed(_Awaitable):
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> Any:
         attempt, leave = self._attempt, partial(self._target.__aexit__, kind, error, traceback)
-        attempt.end_block()
         # An error of the block comes first, because the program can have a rule for it.
         if error is None and self._head:
             judge(attempt, self._head)

@@ -3,10 +3,11 @@
 from collections.abc import Callable, Mapping
 
 from .._outcome.facts import retry_ms_of
-from .._outcome.failure import is_failure_status, parse_retry_after
+from .._outcome.failure import is_failure_status, is_rejection_by_proxy, parse_retry_after
 from .._outcome.results import Head, shape_of
 from .._outcome.unseen import READ_IT, RUN_IT
 from .._outcome.verdict import Facts, describe
+from .._outcome.wrong_requests import is_wrong_request
 from .attempt import Attempt
 
 
@@ -25,8 +26,10 @@ def end_with_result(attempt: Attempt, result: object) -> None:
 def judge(attempt: Attempt, head: Head, is_failure: Callable[[int], bool] = is_failure_status) -> None:
     """Ends the call if its response is a failure. `is_failure` can be the program's own rule."""
     status, headers = head
-    if is_failure(status):
-        _fail(attempt, head, parse_retry_after(headers))
+    if is_rejection_by_proxy(status, headers):
+        attempt.end("ignored")
+    elif is_failure(status):
+        _fail(attempt, head, parse_retry_after(headers), is_stated=True)
     elif 400 <= status < 500 and is_failure is is_failure_status:
         if status == 403 and _is_throttled(attempt, headers):
             _fail(attempt, head, None)
@@ -41,9 +44,12 @@ def _is_throttled(attempt: Attempt, headers: Mapping[str, str]) -> bool:
     return attempt.gate.state.report.load and "Retry-After" in headers and retry_ms_of(headers) is not None
 
 
-def _fail(attempt: Attempt, head: Head, retry_after: float | None) -> None:
+def _fail(attempt: Attempt, head: Head, retry_after: float | None, is_stated: bool = False) -> None:
     status, headers = head
     failure = describe(f"HTTP status {status}", str(status), retry_after)
-    if 100 <= status < 600:
-        failure.facts = Facts(status, retry_after_ms=retry_ms_of(headers))
+    facts = Facts(status, retry_after_ms=retry_ms_of(headers))
+    # Its facts would spare a wrong request that the program's own rule has made a failure.
+    counts = is_stated and (status in (401, 403) or not attempt.gate.state.report.load)
+    if 100 <= status < 600 and not (counts and is_wrong_request(facts)):
+        failure.facts = facts
     attempt.end("failures", failure)

@@ -65,10 +65,6 @@ def classify_error(
 def classify_abandoned(rules: Rules, duration: float) -> Verdict:
     if rules.drop_limit is None or duration < rules.drop_limit:
         return "ignored", None
-    return abandoned(duration)
-
-
-def abandoned(duration: float) -> Verdict:
     return "failures", describe(f"abandoned after {duration:.3f} s", TIMEOUT)
 
 

@@ -134,6 +134,7 @@ def is_the_callers(error: BaseException, works: bool) -> bool:
     """Whether the error, or one that it wraps, proves that the dependency has no part in it."""
     return any(
         isinstance(cause, Rejected)
+        or is_rejection_by_proxy(*_http_response(cause))
         or (type(cause).__name__ in _MISTAKES.get(package_of(type(cause)), ()) and not _is_answer(error))
         or (_is_pool_timeout(cause) and (works or _had_no_time(cause)))
         or (type(cause) is ValueError and _INVALID_HEADER.match(str(cause)))
@@ -277,6 +278,11 @@ def class_of(error: BaseException) -> tuple[str, float | None]:
 
 def is_failure_status(status: int) -> bool:
     return status == 429 or status >= 500
+
+
+def is_rejection_by_proxy(status: object, headers: Any) -> bool:
+    """Whether `brama proxy` has answered in place of the dependency."""
+    return status == 503 and bool(headers.get("Brama-Rejected") or headers.get("brama-rejected"))
 
 
 def parse_retry_after(headers: Any) -> float | None:

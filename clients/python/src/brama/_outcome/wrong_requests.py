@@ -1,12 +1,20 @@
 """Knows wrong requests, for the offline breaker, and because their texts can quote stored values.
 
-See "Reasons" in docs/internals/protocol.md. The numbers and SQLSTATEs are a copy of
+See "Reasons" in docs/internals/protocol.md. The numbers, SQLSTATEs and codes are a copy of
 tests/conformance/wrong-requests.json. Online, the cluster decides what a failure means.
 """
 
 from .verdict import Facts
 
-_STATUSES = frozenset(range(400, 500)) - {401, 403, 408, 429}
+_STATUSES = frozenset(range(400, 500)) - {408, 429}
+# The codes with which providers refuse the key of a service, without case and underscores.
+_REVOKED_KEYS = frozenset(
+    {
+        *("accessdeniedexception", "apikeyexpired", "apikeyinvalid", "authenticationerror", "expiredtoken"),
+        *("expiredtokenexception", "invalidapikey", "invalidclient", "invalidsignatureexception"),
+        *("invalidtoken", "keyinvalid", "unrecognizedclientexception"),
+    }
+)
 _RPC_CODES = frozenset(
     {"ABORTED", "ALREADY_EXISTS", "FAILED_PRECONDITION", "INVALID_ARGUMENT", "NOT_FOUND", "OUT_OF_RANGE"}
 )
@@ -56,7 +64,8 @@ def is_wrong_request(facts: Facts) -> bool:
     if facts.timeout or facts.network or facts.retry_after_ms is not None:
         return False
     if facts.status:
-        return facts.status in _STATUSES
+        codes = (code.replace("_", "").lower() for code in facts.codes)
+        return facts.status in _STATUSES and _REVOKED_KEYS.isdisjoint(codes)
     return not _RPC_CODES.isdisjoint(facts.codes) or refusal_in(facts) is not None
 
 

@@ -1,5 +1,6 @@
 """What the server or job runner around this process allows, and how the process ends."""
 
+import _thread
 import atexit
 import os
 import sys
@@ -26,6 +27,11 @@ def is_uwsgi_master() -> bool:
 def lacks_threads() -> bool:
     """Before 2.0.27, uWSGI runs threads only with `--enable-threads`."""
     return not getattr(sys.modules.get("uwsgi"), "has_threads", True)
+
+
+def forbids_daemon_threads() -> bool:
+    """A subinterpreter does. Another thread would keep it from closing."""
+    return not _thread.daemon_threads_allowed()
 
 
 def can_be_terminated() -> bool:

@@ -87,7 +87,7 @@ class Reporter:
         if self._round:
             return 0
         if now >= work_queue.regular_at or flushing:
-            busy = [key for key, gate in gates.items() if not gate.recorder.is_idle()]
+            busy = [key for key, gate in gates.items() if gate.recorder.has_news()]
             work_queue.due = dict.fromkeys([*work_queue.due, *busy], True)
             every = [gate.state.report.every for gate in gates.values()]
             work_queue.regular_at = now + min([self._shared.report_interval(), *every]) * jitter.uniform(

@@ -133,6 +133,8 @@ class Runtime:
             process.at_exit(self._exit)
             if process.lacks_threads() and not process.is_uwsgi_master():
                 problem = "start uWSGI with --enable-threads"
+            elif process.forbids_daemon_threads():
+                problem = "this subinterpreter allows no daemon threads"
             elif not (self._threads_fail or process.is_uwsgi_master()):
                 try:
                     self._start_threads()
