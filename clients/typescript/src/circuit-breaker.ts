@@ -85,9 +85,8 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
       policy: policyOf({ ...options }),
       followDeployment: rest.followDeployment,
     } as CircuitOptions);
-    const { finisher } = this.circuit;
     this.#plan = {
-      finisher,
+      finisher: this.circuit.finisher.forBreaker(),
       action: action as unknown as Plan<Result>["action"],
       timeouts,
       wantsSignal: false,

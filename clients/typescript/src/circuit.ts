@@ -272,7 +272,7 @@ export class Circuit {
       const [timeout, signal] = [options?.timeout, options?.signal ?? undefined];
       if (signal?.aborted) throw signal.reason;
       const timeouts = timeout === undefined ? this.#timeouts : timeoutsOf(timeout, false);
-      const { action, wantsSignal, judge, deliveries, isMistake } = job;
+      const { action, wantsSignal, judge, onStart, isMistake } = job;
       const plan = {
         finisher: this.finisher,
         action,
@@ -280,7 +280,7 @@ export class Circuit {
         wantsSignal,
         obeysSignal: true,
         judge,
-        deliveries,
+        onStart,
         isMistake,
       };
       return guard(this.gate, plan, undefined, [], signal);

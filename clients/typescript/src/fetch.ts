@@ -4,7 +4,6 @@ import { isErrored, Readable } from "node:stream";
 
 import { refuseUnknown } from "./base/errors.js";
 import { Circuit } from "./circuit.js";
-import { Deliveries } from "./outcome/abandoned.js";
 import { inspect } from "./outcome/blame.js";
 import { failureOf, hasFailureStatus, type Judgement, judgeResponse } from "./outcome/response.js";
 
@@ -56,7 +55,7 @@ export function guardFetch(
     const chosen = circuit instanceof Circuit ? circuit : circuit(url);
     const upload = new Upload(init?.body ?? request.body);
     const settings = upload.replacement ? { ...init, body: upload.replacement } : init;
-    const deliveries = awaitBody ? new Deliveries() : undefined;
+    let onDelivery: (() => void) | undefined;
     let [failed, mistaken] = [false, false];
 
     const exchange = async (limited?: AbortSignal): Promise<Response> => {
@@ -64,8 +63,7 @@ export function guardFetch(
         const response = await send(input, limited ? { ...settings, signal: limited } : settings);
         failed = isFailure(response);
         // The clone of node-fetch would wait for the reader of the original.
-        if (awaitBody && !failed && !(response.body instanceof Readable))
-          await receive(response, () => deliveries?.note(chosen.gate.context.clock));
+        if (awaitBody && !failed && !(response.body instanceof Readable)) await receive(response, onDelivery);
         return response;
       } catch (error) {
         mistaken = upload.failed && !(limited ?? signal)?.aborted;
@@ -80,18 +78,17 @@ export function guardFetch(
       action: exchange,
       wantsSignal: chosen.hasTimeout,
       judge,
-      deliveries,
+      onStart: (deliver: () => void) => void (onDelivery = deliver),
       isMistake: () => mistaken,
     };
     return chosen.run(job, { signal });
   };
 }
 
-/** Reads a copy of the body to its end. A caller who leaves while it flows causes no timeout. */
-async function receive(response: Response, onDelivery: () => void): Promise<void> {
+/** Reads a copy of the body to its end. */
+async function receive(response: Response, onDelivery: (() => void) | undefined): Promise<void> {
   const reader = response.clone().body?.getReader();
-  do onDelivery();
-  while (reader && !(await reader.read()).done);
+  while (reader && !(await reader.read()).done) onDelivery?.();
 }
 
 /** Notices when the body of a request cannot be read. `fetch` reports that like a network error. */

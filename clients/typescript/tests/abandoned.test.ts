@@ -1,28 +1,30 @@
-/** A cancelled call is a timeout only if it has hung. */
+/** A cancelled call is no failure. Calls that all are cancelled after the same wait are throttled. */
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
 import { test } from "node:test";
-import { setTimeout as sleep } from "node:timers/promises";
 
-import { type Circuit, Client, guardFetch } from "../src/index.js";
+import { type Circuit, Client, guardFetch, RejectedError } from "../src/index.js";
 import { FakeTime } from "./fake-time.js";
-import { block, Cluster } from "./support.js";
 
-const [QUICK, HANG] = [20, 600_000];
+const HANG = 600_000;
+const logger = { debug: String, info: String, warn: String };
 
-test("of the calls that their callers leave, only those count that have hung", async (t) => {
+test("only calls that are all cancelled after the same wait are throttled", async (t) => {
   const time = new FakeTime(t);
   const after = (patience: number): AbortSignal => {
     const controller = new AbortController();
-    setTimeout(() => controller.abort(), patience);
+    setTimeout(() => controller.abort(new Error("the user has timed out")), patience);
     return controller.signal;
   };
-  const leave = (circuit: Circuit, takes: number, patience = 1000): Promise<unknown> =>
-    circuit.callWithSignal((signal) => time.sleep(takes, signal), { signal: after(patience) }).catch(String);
-  const leaveStream = async (circuit: Circuit, gaps: number[]): Promise<void> => {
+  const leave = (circuit: Circuit, patience: number, takes = HANG): Promise<unknown> =>
+    circuit.callWithSignal((signal) => time.sleep(takes, signal), { signal: after(patience) });
+  const leaveStream = async (circuit: Circuit): Promise<void> => {
     const stream = await circuit.callWithSignal(
       async function* (signal) {
-        for (const gap of gaps) yield await time.sleep(gap, signal).then(String);
+        for (;;) yield await time.sleep(100, signal).then(String);
       },
       { signal: after(950) },
     );
@@ -35,68 +37,66 @@ test("of the calls that their callers leave, only those count that have hung", a
     const send = (): Promise<Response> => Promise.resolve(new Response(new ReadableStream({ pull })));
     return guardFetch(circuit, { fetch: send, awaitBody: true })("http://127.0.0.1/", { signal });
   };
-  const flowing = Array.from({ length: 20 }, () => 100);
-  // Each case has the duration of an earlier success, its calls, its failures and its drop limit.
-  const cases: Record<string, [number, (circuit: Circuit) => Promise<unknown>, number, number?]> = {
-    "two hangs": [QUICK, (c) => leave(c, HANG).then(() => leave(c, HANG)), 2],
-    "after a long outage": [QUICK, (c) => time.sleep(3 * HANG).then(() => leave(c, HANG)), 1],
-    "a stream that hangs": [QUICK, (c) => leaveStream(c, [10, 10, HANG]), 1],
-    "a body that hangs": [QUICK, (c) => leaveDownload(c, HANG), 1],
-    "a group": [QUICK, (c) => Promise.all([1, 2, 3].map(() => leave(c, HANG))), 1],
-    "near a long success": [
-      700,
-      (c) =>
-        leave(c, HANG)
-          .then(() => leave(c, HANG))
-          .then(() => leave(c, HANG)),
-      2,
-    ],
-    "polls, one by one": [
-      QUICK,
-      (c) => Promise.all([0, 1, 2, 3, 4].map((index) => leave(c, HANG, 1000 + 100 * index))),
-      1,
-    ],
-    "no success yet": [0, (c) => leave(c, HANG), 0],
-    "a short wait": [QUICK, (c) => leave(c, HANG, 200), 0],
-    "a long call": [900, (c) => leave(c, HANG), 0],
-    "a hedged call": [QUICK, (c) => Promise.all([leave(c, HANG), leave(c, QUICK)]), 0],
-    "a flowing stream": [QUICK, (c) => leaveStream(c, flowing), 0],
-    "a slow stream": [QUICK, (c) => leaveStream(c, [600, 600]), 0],
-    "a flowing body": [QUICK, (c) => leaveDownload(c, 100), 0],
-    "a drop limit": [QUICK, (c) => leave(c, HANG), 0, Infinity],
+  type Call = (circuit: Circuit, index: number) => Promise<unknown>;
+  // Each case has the time between the starts of its 100 calls, and whether they are throttled.
+  const cases: Record<string, [number, Call, boolean]> = {
+    "a hang": [100, (c) => leave(c, 1000), true],
+    "a body that never begins": [100, (c) => leaveDownload(c, HANG), true],
+    "one loop of long polls": [1301, (c) => leave(c, 1300), false],
+    "users who leave": [100, (c, index) => leave(c, 1000 + ((index * 1637) % 5000)), false],
+    "a deployment": [100, (c, index) => leave(c, 20_000 - 100 * index), false],
+    "a group": [0, (c) => leave(c, 1000), false],
+    "short waits": [100, (c) => leave(c, 200), false],
+    "some answers": [100, (c, index) => leave(c, 1000, index % 4 ? HANG : 900), false],
+    "flowing streams": [100, leaveStream, false],
+    "flowing bodies": [100, (c) => leaveDownload(c, 100), false],
   };
-  for (const [title, [normal, run, failures, dropLimit]] of Object.entries(cases)) {
+  for (const [title, [gap, call, isThrottled]] of Object.entries(cases)) {
     for (const adaptive of [false, true]) {
-      const logger = { debug: String, info: String, warn: String };
-      const circuit = new Client({ standalone: true, logger }).circuit("pay", {
-        policy: { adaptive },
-        dropLimit,
-      });
-      if (normal) await time.run(leave(circuit, normal));
-      await time.run(run(circuit).catch(String));
-      assert.equal((await circuit.status()).failures, failures, title);
+      const circuit = new Client({ standalone: true, logger }).circuit("pay", { policy: { adaptive } });
+      const calls = Array.from({ length: 100 }, (_, index) =>
+        time
+          .sleep(gap * index)
+          .then(() => call(circuit, index))
+          .catch((error: unknown) => error),
+      );
+      const rejections = (await time.run(Promise.all(calls))).filter((end) => end instanceof RejectedError);
+      assert.ok(isThrottled ? rejections.length >= 65 : rejections.length === 0, title);
+      for (const { rejectionCause } of rejections) assert.equal(rejectionCause, "unanswered");
+      assert.equal((await circuit.status()).failures, 0, title);
     }
   }
 });
 
-test("a flowing stream that is left during a stall of the process is ignored", async (t) => {
-  const client = new Client((await Cluster.start()).options);
-  t.after(() => client.close());
-  const [circuit, user] = [client.circuit("stream"), new AbortController()];
-  await circuit.call(String);
-  const stream = await circuit.callWithSignal(
-    async function* (signal) {
-      for (;;) yield await sleep(100, "", { signal });
-    },
-    { signal: user.signal },
-  );
-  for (let count = 0; count < 22; count++) await stream.next();
-  const next = stream.next();
-  setImmediate(() => {
-    block(1000);
-    user.abort();
-  });
-  await assert.rejects(next);
-  const { ignored, failures } = await circuit.status();
-  assert.deepEqual([ignored, failures], [1, 0]);
+test("the reason of an abort is no failure, even if the client does not get the signal", async (t) => {
+  const server = createServer(({ url, socket }, response) => {
+    if (url === "/body") response.write("part");
+    if (url === "/reset") socket.destroy();
+    if (url === "/proxy") response.writeHead(503, { "Brama-Rejected": "open" }).end();
+    if (url === "/down") response.writeHead(503).end();
+  }).listen(0, "127.0.0.1");
+  t.after(() => server.close().closeAllConnections());
+  await once(server, "listening");
+  const origin = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const failuresOf = async (path: string, reason?: unknown): Promise<number> => {
+    const circuit = new Client({ standalone: true, logger }).circuit("pay");
+    const user = new AbortController();
+    const signal = reason === undefined ? AbortSignal.timeout(500) : user.signal;
+    server.once("request", () => path !== "/reset" && setTimeout(() => user.abort(reason), 100));
+    const read = async (): Promise<Response> => {
+      const response = await fetch(origin + path, { signal });
+      await response.text();
+      return response;
+    };
+    await circuit.call(read).catch(String);
+    const { failures, ignored } = await circuit.status();
+    assert.equal(failures + ignored, 1);
+    return failures;
+  };
+  for (const path of ["/", "/body"])
+    for (const reason of [new Error("left"), "left"]) assert.equal(await failuresOf(path, reason), 0, path);
+  assert.equal(await failuresOf("/"), 1);
+  assert.equal(await failuresOf("/reset", "left"), 1);
+  assert.equal(await failuresOf("/proxy"), 0);
+  assert.equal(await failuresOf("/down"), 1);
 });

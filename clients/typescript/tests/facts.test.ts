@@ -97,8 +97,8 @@ test("other numbers, texts, and what the class says are no facts", () => {
     ...[{ status: 127 }, { code: 404 }, { errno: 404 }, { code: 5 }, { code: "the card of Ann" }].map(
       (each) => error(each),
     ),
-    ...[error({ code: "ECONNREFUSED" }), error({ code: 5, details: "", metadata: {} })],
-    ...[error({ status: 400 }, "the session has timed out"), error({}, "the timeout must be positive")],
+    ...[error({ code: "ECONNREFUSED" }), error({ code: 14, details: "", metadata: {} })],
+    ...[error({ status: 500 }, "the session has timed out"), error({}, "the timeout must be positive")],
     ...[new RejectedError("other", "open", "NotFound", 100), "boom", null],
   ];
   for (const each of errors) assert.equal(factsOf(each), undefined, JSON.stringify(each));
@@ -156,7 +156,7 @@ test("old outcomes keep their classes and facts, within the limits of an item", 
   const failOld = (...rounds: object[][]): Promise<Item[]> =>
     itemsOf(async (circuit) => {
       for (const errors of rounds) {
-        for (const fields of errors) (await circuit.acquire()).fail(error(fields));
+        for (const fields of errors) await circuit.call(() => Promise.reject(error(fields))).catch(String);
         circuit.gate.recorder.outcomes.expire(Infinity);
       }
     });

@@ -114,7 +114,8 @@ test("a stated reason is stored, and so are the codes of a declined card", async
   const circuit = client.circuit("stated");
   (await circuit.acquire()).fail("over the quota, token=1");
   assert.equal((await circuit.status()).data.last_reason, "over the quota, token=***");
-  (await circuit.acquire()).fail(error({ name: "CardError", status: 402, code: "expired_card" }));
+  const declined = error({ name: "CardError", status: 402, code: "expired_card" });
+  await assert.rejects(circuit.call(() => Promise.reject(declined)));
   assert.equal((await circuit.status()).data.last_reason, "CardError: HTTP status 402, expired_card");
   assert.match(sent.join(), /"codes":\["expired_card","CardError"\]/);
 });

@@ -7,7 +7,7 @@ import { test } from "node:test";
 import axios from "axios";
 import { request } from "undici";
 
-import { type Circuit, Client, guardFetch, type Policy } from "../src/index.js";
+import { type Circuit, CircuitBreaker, Client, guardFetch, type Policy } from "../src/index.js";
 import { listen, until } from "./support.js";
 
 class SelectQueryBuilder {
@@ -80,7 +80,7 @@ test("a query is ignored with one warning, but its third probe closes the circui
   }
 });
 
-test("without a cluster, only an adaptive circuit excuses wrong requests", async () => {
+test("without a cluster, wrong requests count only as stated failures", async () => {
   const opens = async (policy: Policy, fields: object): Promise<boolean> => {
     const circuit = alone(policy);
     for (let count = 0; count < 10; count++)
@@ -90,12 +90,24 @@ test("without a cluster, only an adaptive circuit excuses wrong requests", async
   const adaptive = { adaptive: true };
   for (const wrong of [
     { status: 404 },
+    { status: 401 },
     { code: "23505", severity: "ERROR" },
     { code: 5, details: "", metadata: {} },
   ])
-    assert.deepEqual([await opens(adaptive, wrong), await opens({}, wrong)], [false, true]);
+    assert.deepEqual([await opens(adaptive, wrong), await opens({}, wrong)], [false, false]);
+  const stated = alone({ maxAttempts: 1 });
+  (await stated.acquire()).fail("no such user", { errorClass: 404 });
+  assert.equal(stated.state, "open");
+  const missing = (): Promise<never> => Promise.reject(Object.assign(new Error(), { status: 404 }));
+  const breaker = new CircuitBreaker(missing, {
+    name: "opossum",
+    client: stated.client,
+    policy: { maxAttempts: 1 },
+  });
+  await assert.rejects(breaker.fire());
+  assert.ok(breaker.opened);
   for (const real of [
-    { status: 401 },
+    { status: 401, code: "invalid_api_key" },
     { status: 503 },
     { status: 400, retryAfter: 1 },
     { code: "ECONNRESET" },

@@ -8,13 +8,15 @@ import { test } from "node:test";
 import { DatabaseError } from "pg";
 
 import { type Choices, describeError } from "../src/outcome/failure.js";
+import { isWrongRequest } from "../src/outcome/wrong-requests.js";
 
 class MongoServerError extends Error {}
 
 const TEXT = "refused 'ann@example.com'";
 const LISTS = JSON.parse(
   readFileSync(join(__dirname, "../../../../tests/conformance/wrong-requests.json"), "utf8"),
-) as Record<keyof typeof DRIVERS, number[]> & Record<"sqlstates" | "other_sqlstates", string[]>;
+) as Record<keyof typeof DRIVERS, number[]> &
+  Record<"sqlstates" | "other_sqlstates" | "revoked_keys", string[]>;
 const DRIVERS = {
   mysql: (errno: number) => error({ code: "ER_ANY", errno, sqlState: "42000" }),
   sqlite: (errcode: number) => error({ code: "ERR_SQLITE_ERROR", errcode }),
@@ -46,6 +48,12 @@ test("each listed SQLSTATE and number replaces the text, and its neighbours do n
       assert.equal(reasonOf(build(number)).replace(/^\w+: /, ""), rest, `${database} ${number}`);
     }
   }
+});
+
+test("a 401 is a wrong request, unless its code says that the key is revoked", () => {
+  assert.ok(isWrongRequest({ status: 401, codes: ["wrong_password"] }));
+  for (const code of LISTS.revoked_keys)
+    assert.ok(!isWrongRequest({ status: 401, codes: [code.toUpperCase()] }));
 });
 
 test("wrappers, groups and the types of ORMs have no value", () => {

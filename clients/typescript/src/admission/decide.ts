@@ -132,8 +132,20 @@ function decide(gate: Gate, now: number, caller: Caller): Decision | number {
   if (!shedding && now < view.rampUntil && Math.random() >= view.admittedShare(now))
     return reject(gate, now, view.state, "the circuit has just closed", RETRY_SOON, "ramp");
 
-  // 9. Admit.
-  return start(gate, new Ticket(view.generation, state.cluster, now), slotOwner);
+  // 9. Throttle, and 10. Admit.
+  return admitUnlessThrottled(gate, now, slotOwner);
+}
+
+/** An inner call passes with its outer call. */
+function admitUnlessThrottled(gate: Gate, now: number, slotOwner: Ticket | undefined): Decision {
+  const { state } = gate;
+  const throttle = !slotOwner && state.throttle(now);
+  if (throttle) {
+    const wait = throttle.wait(now);
+    if (wait > 0) return reject(gate, now, "closed", undefined, wait, "unanswered");
+    throttle.admittedAt = now;
+  }
+  return start(gate, new Ticket(state.view.generation, state.cluster, now), slotOwner);
 }
 
 /** Sleeps until `until` or a change of the circuit, and decides again, until there is an answer. */
@@ -233,7 +245,7 @@ function decideOffline(
   caller: Caller,
   slotOwner: Ticket | undefined,
 ): Decision | number {
-  const { view, cluster, suspended, unansweredAt } = gate.state;
+  const { suspended, unansweredAt } = gate.state;
   // Only an answer about a permit hands the decision back, so keep asking in the background.
   if (now >= Math.max(unansweredAt, gate.permits.askAt) && !gate.state.isOffline(now)) gate.permits.ask();
   const choice = gate.state.offlineChoice();
@@ -250,8 +262,7 @@ function decideOffline(
   const state = gate.state.at(now);
   // A standalone client was set up without a cluster, so its rejections do not say "offline".
   const cause = suspended ? "suspended" : gate.context.standalone ? undefined : "offline";
-  if (choice === "allow" || state === "closed")
-    return start(gate, new Ticket(view.generation, cluster, now), slotOwner);
+  if (choice === "allow" || state === "closed") return admitUnlessThrottled(gate, now, slotOwner);
   if (state === "open") return reject(gate, now, state, breaker.reason, breaker.retryAt - now, cause);
   // The breaker is half-open, and treats inner calls and siblings as `decideProbe` does.
   if (breaker.probes.coversCall(now)) return start(gate, new Ticket(0, "", now), slotOwner);
@@ -314,7 +325,7 @@ function reject(
 ): RejectedError {
   gate.recorder.countRejection();
   backOff(gate, now, delay);
-  if (cause !== "forced" && cause !== "ramp" && cause !== "shedding") {
+  if (cause !== "forced" && cause !== "ramp" && cause !== "shedding" && cause !== "unanswered") {
     gate.state.own.add(1, false, gate.state.view.offline, now);
   }
   const retryAfter = delay < Infinity ? Math.max(Math.ceil(delay), 0) : undefined;

@@ -57,7 +57,6 @@ class Probe {
   /** Removes the listener of that signal. */
   unwatch: (() => void) | undefined;
   isCancelled = false;
-  isBlamed = false;
   /** A probe that ran beside this one has already counted their late round. */
   isCounted = false;
   /** Whether the probe's outcome is in the report that waits for its answer. */
@@ -150,17 +149,12 @@ export class Probes {
     const cancelledAt = Math.min(probe.abortedAt, now);
     const earlier = probe.rejections.filter(({ at }) => at <= cancelledAt);
     if (earlier.some(({ at, isAnswered }) => !isAnswered && cancelledAt - at <= BLAME_TIME)) {
-      this.siblings.wait = probe.isBlamed = true;
+      this.siblings.wait = true;
     } else if (earlier.length > 0 && !probe.isCounted) {
       this.late.rounds++;
       // The probes that run beside this one belong to the same round, and must not count it again.
       for (const each of this.pending.values()) each.isCounted = true;
     }
-  }
-
-  /** Whether the rejection of a sibling explains the cancellation of this probe. */
-  isBlamed(ticket: Ticket): boolean {
-    return !!this.pending.get(ticket)?.isBlamed;
   }
 
   /** Handles the end of a probe. A success or a failure sets the count of late rounds to zero. */

@@ -6,9 +6,8 @@
 
 import type { Outcome } from "../base/hooks.js";
 import type * as wire from "../base/wire.js";
-import { HangRule } from "../outcome/abandoned.js";
 import type { Failure } from "../outcome/failure.js";
-import { isWrongRequest } from "../outcome/wrong-requests.js";
+import { isWrongClass, isWrongRequest } from "../outcome/wrong-requests.js";
 import type { GateContext } from "./context.js";
 import { Load } from "./load.js";
 import type { OfflineBreaker } from "./offline-breaker.js";
@@ -49,7 +48,6 @@ export class Recorder {
   successes = 0;
   /** The admitted calls that have not ended. */
   running = 0;
-  private readonly hangs = new HangRule();
   /** The probes in a row that have returned a query which has not run. */
   private unrunProbes = 0;
   /** When a probe of the offline breaker last succeeded. Earlier failures are out of date. */
@@ -73,7 +71,7 @@ export class Recorder {
     ticket.running = true;
     ticket.stalledBefore = clock.stalls.total;
     ticket.successesBefore = this.successes;
-    ticket.provenBefore = this.hangs.successes;
+    this.state.unanswered.begin(ticket);
     this.running++;
     clock.stalls.beginCall();
     if (this.state.report.load) this.load.begin(ticket);
@@ -86,13 +84,6 @@ export class Recorder {
    */
   excuseBlocking(ticket: Ticket): void {
     ticket.stalledBefore += this.context.clock.blocked();
-  }
-
-  /** Whether a call that its caller cancels now is a timeout, if the program has no drop limit. */
-  hasHung(ticket: Ticket, now: number): boolean {
-    if (this.hangs.successes > ticket.provenBefore || this.context.hasEnded) return false;
-    if (ticket.deliveries?.wereStalled(this.context.clock, now)) return false;
-    return !ticket.probes?.isBlamed(ticket) && this.hangs.counts(ticket, now);
   }
 
   /** The outcome of a call that has returned a query which has not run. */
@@ -118,10 +109,9 @@ export class Recorder {
       this.running--;
     }
     ticket.running = false;
-    if (outcome === "success") {
-      this.successes++;
-      if (!ticket.clientError) this.hangs.noteSuccess(now - ticket.began, now);
-    }
+    if (outcome === "success") this.successes++;
+    if (outcome === "ignored") state.unanswered.onIgnored(ticket, now);
+    else state.unanswered.onAnswer(ticket);
     this.load.end(ticket, outcome);
     if (context.closed) context.drop(1, CLOSED);
     this.outcomes.expire(this.oldBefore(now));
@@ -165,6 +155,7 @@ export class Recorder {
       const load = this.load.state(share, this.context.clock.now());
       for (const { item } of taken) item.load = load;
     }
+    if (regular) taken.push(...state.unanswered.take(name, this.context.clock.now()));
     return taken;
   }
 
@@ -194,10 +185,10 @@ export class Recorder {
     return ticket.began < this.context.clock.stalls.resumedAt;
   }
 
-  /** Whether the offline breaker leaves out a failure, because the adaptive policy would. */
-  private isExcused({ errorClass, facts, retryAfter }: Failure): boolean {
-    const { isAdaptive, view } = this.state;
-    return isAdaptive && !retryAfter && !view.classes.counts(errorClass) && isWrongRequest(errorClass, facts);
+  /** Whether it is a wrong request for which no user has a rule. */
+  private isSpared({ errorClass, facts, retryAfter }: Failure): boolean {
+    const isWrong = facts ? isWrongRequest(facts) : this.state.isAdaptive && isWrongClass(errorClass);
+    return isWrong && !retryAfter && !this.state.view.classes.counts(errorClass);
   }
 
   /** Counts a success or a failure, and asks for an early report if the view wants one. */
@@ -224,8 +215,8 @@ export class Recorder {
       this.hurry();
     }
     const breaker = state.offlineBreaker(now);
-    // What the offline breaker counts. For a wrong request, that is neither result.
-    const counted = breaker && failure && this.isExcused(failure) ? undefined : failure;
+    // A wrong request neither extends a run nor ends one.
+    const counted = failure && this.isSpared(failure) ? undefined : failure;
     if (counted) state.own.add(1, true, view.offline, now);
     else if (!failure) state.own.close();
     if (this.offline.isDue || (breaker && !state.suspended && state.isCutOff(now))) {
@@ -329,7 +320,9 @@ export class Recorder {
       this.hurry();
     } else if (report.needsPeriod && generation && generation === view.generation) {
       const { period } = outcomes;
-      period.add(kind, failure, wasSlow);
+      // For a rate, a wrong request is a good call.
+      if (failure && this.isSpared(failure)) period.add("successes", undefined, wasSlow);
+      else period.add(kind, failure, wasSlow);
       period.began = Math.min(period.began, now);
       if (period.summary.calls >= report.everyCalls) this.hurry({ regular: true });
     }

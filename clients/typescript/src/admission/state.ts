@@ -18,6 +18,8 @@ import { OfflineBreaker } from "./offline-breaker.js";
 import { OwnBreaker } from "./own-breaker.js";
 import { Probes } from "./probes.js";
 import { Rejections } from "./rejection-log.js";
+import type { Throttle } from "./throttle.js";
+import { Unanswered } from "./unanswered.js";
 import { Reporting, type Shedding, type View } from "./view.js";
 
 /** An older failure does not explain why rejections begin. */
@@ -57,6 +59,7 @@ export class CircuitState {
   feed: ViewSource | undefined;
   search: ViewSearch | undefined;
   readonly heard = new HeardMode();
+  readonly unanswered = new Unanswered();
   /** The offline breaker, while it decides. `offlineBreaker` brings this field up to date. */
   breaker: OfflineBreaker | undefined;
   readonly own = new OwnBreaker();
@@ -105,6 +108,13 @@ export class CircuitState {
   /** When the silence of a stop has lasted long enough that observers are told "half_open". */
   get silentAt(): number {
     return (this.silentSince ?? Infinity) + (this.stop?.retryAfter ?? Infinity);
+  }
+
+  /** The throttle, while it decides about the calls. */
+  throttle(now: number): Throttle | undefined {
+    const { throttle } = this.unanswered;
+    if (!throttle?.isOn || this.context.settings.onUnreachable === "allow") return undefined;
+    return now < (this.heard.obeyed ?? this.view).modeUntil ? undefined : throttle;
   }
 
   /** By the view, or without one by the declared policy. */
@@ -248,6 +258,7 @@ export class CircuitState {
 
   private admitsAll(state: State, now: number): boolean {
     const view = this.heard.forcing(now) ?? this.view;
+    if (this.throttle(now)) return false;
     if (!this.breaker) return view.admit === "all" && !this.hold && !view.shedding && now >= view.rampUntil;
     const choice = this.offlineChoice();
     return choice === "allow" || (choice === "local" && state === "closed");

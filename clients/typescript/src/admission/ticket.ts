@@ -3,7 +3,6 @@
  * See "Decide" and "Limit" in docs/internals/mechanisms.md.
  */
 
-import type { Deliveries } from "../outcome/abandoned.js";
 import type { Probes } from "./probes.js";
 import type { View } from "./view.js";
 
@@ -29,13 +28,14 @@ export class Ticket {
   stalledBefore = 0;
   /** The circuit's successes in this process at the admission. */
   successesBefore = 0;
-  /** The same without the responses that had a status from 400 to 499. */
-  provenBefore = 0;
   /** The status of the call's response, if that is a 4xx which counts as a success. */
   clientError: number | undefined;
-  deliveries: Deliveries | undefined;
-  /** The timeout of the call's function, if the call can outlast that. */
-  timeout = Infinity;
+  /** Whether the call counts as running for the status. */
+  isWaiting = false;
+  /** Whether the dependency has answered the call, perhaps only with the first item of a stream. */
+  hasAnswer = false;
+  /** Whether its caller has given up on the call, and no drop limit judges that. */
+  isAbandoned = false;
   /** For an adaptive circuit: the counter of running calls in which this call takes its slot. */
   cohort: { running: number } | undefined;
   /** When the call becomes slow, if the process does not stall. */

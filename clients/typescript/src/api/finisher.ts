@@ -24,7 +24,14 @@ export class Finisher {
   constructor(
     private readonly circuit: CircuitName,
     private readonly classifier: Classifier,
+    /** As in opossum, each error counts as a failure that the program has stated. */
+    private readonly isOfBreaker = false,
   ) {}
+
+  /** The same finisher for a `CircuitBreaker`. */
+  forBreaker(): Finisher {
+    return new Finisher(this.circuit, this.classifier, true);
+  }
 
   /** Records the end of a call, and tells the hook. */
   end(gate: Gate, ticket: Ticket, outcome: "success" | "ignored" | Failure): Outcome {
@@ -49,6 +56,7 @@ export class Finisher {
 
   /** Counts a call by the judgement of its response. */
   endAs(gate: Gate, ticket: Ticket, judgement: Judgement): Outcome {
+    if (judgement === "ignored") return this.end(gate, ticket, judgement);
     if (typeof judgement === "object") return this.fail(gate, ticket, judgement.text, judgement);
     ticket.clientError = judgement;
     return this.end(gate, ticket, "success");
@@ -67,13 +75,10 @@ export class Finisher {
     const { settings, clock } = gate.context;
     const now = clock.now();
     ticket.probes?.onCancelled(ticket, now);
-    const [limit, took] = [this.classifier.dropLimit(settings), now - ticket.began];
-    if (limit === undefined ? !gate.recorder.hasHung(ticket, now) : took < limit)
-      return this.end(gate, ticket, "ignored");
-    const reason =
-      limit === undefined
-        ? `abandoned after ${(took / 1000).toFixed(3)} s`
-        : `cancelled after the drop limit of ${limit} ms`;
+    const limit = this.classifier.dropLimit(settings);
+    ticket.isAbandoned = limit === undefined;
+    if (limit === undefined || now - ticket.began < limit) return this.end(gate, ticket, "ignored");
+    const reason = `cancelled after the drop limit of ${limit} ms`;
     return this.end(
       gate,
       ticket,
@@ -97,13 +102,19 @@ export class Finisher {
   }
 
   private describe(gate: Gate, error: unknown, found: Blame | undefined, stated: Stated = {}): Failure {
-    const { settings, alone } = gate.context;
+    const { settings } = gate.context;
     const demands = {
       rules: gate.view.classes,
       isTimed: gate.state.report.load,
-      needsFacts: !alone || gate.state.isAdaptive,
+      isAdaptive: gate.state.isAdaptive,
     };
-    return this.classifier.describe(error, found, stated, settings, demands);
+    return this.classifier.describe(
+      error,
+      found,
+      this.isOfBreaker ? { ...stated, isStated: true } : stated,
+      settings,
+      demands,
+    );
   }
 }
 

@@ -5,7 +5,6 @@ import type { Gate } from "../admission/gate.js";
 import type { Ticket } from "../admission/ticket.js";
 import { RejectedError, type TimeoutError } from "../base/errors.js";
 import { either } from "../base/signals.js";
-import { Deliveries } from "../outcome/abandoned.js";
 import { type Circumstances, isCausedBy } from "../outcome/classifier.js";
 import type { Judgement } from "../outcome/response.js";
 import type { Finisher, Verdict } from "./finisher.js";
@@ -23,8 +22,8 @@ export interface Plan<Result> {
   readonly observer?: Observer<Result>;
   /** An adapter's rule for results. The caller also gets one that is a failure. */
   readonly judge?: ((result: Result) => Judgement) | undefined;
-  /** What the one call of an adapter has delivered. */
-  readonly deliveries?: Deliveries | undefined;
+  /** Gives an adapter a function that it runs when a part of the body arrives. */
+  readonly onStart?: ((onDelivery: () => void) => void) | undefined;
   /** Whether the error that ends the call is the caller's own, whatever it looks like. */
   readonly isMistake?: (() => boolean) | undefined;
 }
@@ -66,7 +65,7 @@ function obey<Result>(
     finisher.tell(gate, "rejected", 0);
     return observer ? observer.onRejection(ticket, args) : Promise.reject(ticket);
   }
-  ticket.deliveries = plan.deliveries;
+  plan.onStart?.(() => noteDelivery(gate, ticket));
   const tooLate = !!signal?.aborted;
   const controller = plan.wantsSignal ? new AbortController() : undefined;
   const all = controller ? [either(controller.signal, obeysSignal && signal), ...args] : args;
@@ -128,6 +127,11 @@ function invoke<Result>(
   }
 }
 
+/** An item of a stream or a part of a body is an answer. */
+function noteDelivery(gate: Gate, ticket: Ticket): void {
+  if (!ticket.hasAnswer) gate.state.unanswered.onAnswer(ticket);
+}
+
 function isAsyncGenerator(result: object): result is AsyncGenerator {
   try {
     const tag = (result as { [Symbol.toStringTag]?: unknown })[Symbol.toStringTag];
@@ -144,11 +148,9 @@ function follow<Result>(
   generator: Result & AsyncGenerator,
   gate: Gate,
   ticket: Ticket,
-  { finisher, observer, timeouts }: Plan<Result>,
+  { finisher, observer }: Plan<Result>,
   circumstances: Circumstances,
 ): Result {
-  const deliveries = (ticket.deliveries = new Deliveries());
-  ticket.timeout = timeouts?.limit ?? Infinity;
   const step = async (
     advance: () => Promise<IteratorResult<unknown>>,
     thrownIn: unknown[],
@@ -156,7 +158,7 @@ function follow<Result>(
     started.add(generator);
     try {
       const next = await (ticket.canShare ? gate.nesting.run(ticket, advance) : advance());
-      if (!next.done) deliveries.note(gate.context.clock);
+      if (!next.done) noteDelivery(gate, ticket);
       else if (ticket.running) finisher.end(gate, ticket, "success");
       return next;
     } catch (error) {

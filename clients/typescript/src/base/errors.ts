@@ -29,7 +29,7 @@ export type Condition = "healthy" | "failing" | "limited" | "down" | "forced";
 
 /** What has stopped a call: see docs/operate/rejected.md. */
 export type RejectionCause =
-  "open" | "half_open" | "forced" | "suspended" | "shedding" | "ramp" | "hold" | "offline";
+  "open" | "half_open" | "forced" | "suspended" | "shedding" | "ramp" | "hold" | "offline" | "unanswered";
 
 const EXPLANATIONS = {
   open: "its calls have failed, or somebody has opened it",
@@ -39,6 +39,9 @@ const EXPLANATIONS = {
   ramp: "the circuit has just closed, and allows only a part of the calls",
   hold: "the calls of this client have failed, and the cluster has not answered yet",
   offline: "this client decides without the cluster",
+  unanswered:
+    "the last calls of this client were cancelled after the same wait, without an answer; " +
+    "if they are long polls, exempt the circuit with `brama mode NAME forced_closed`",
 };
 
 /** The circuit did not admit a call, so it was not made. It has no stack trace. */

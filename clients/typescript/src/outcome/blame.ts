@@ -6,7 +6,8 @@
 import { runInThisContext } from "node:vm";
 
 import { messageOf, RejectedError } from "../base/errors.js";
-import { get, isText } from "../base/fields.js";
+import { get, handled, isText } from "../base/fields.js";
+import { isAbortReason } from "./aborts.js";
 
 /**
  * `caller`: a mistake of the program, or the refusal of a limiter or a breaker of its process.
@@ -29,7 +30,12 @@ export interface Thrown {
   statusCode?: unknown;
   $metadata?: { httpStatusCode?: unknown };
   response?: unknown;
-  headers?: { get?: (name: string) => unknown; "retry-after"?: unknown; date?: unknown };
+  headers?: {
+    get?: (name: string) => unknown;
+    "retry-after"?: unknown;
+    date?: unknown;
+    "brama-rejected"?: unknown;
+  };
 }
 
 const MAX_CAUSES = 8;
@@ -47,6 +53,13 @@ const MISTAKE_CODES = new Set<unknown>([
   ...["ERR_UNESCAPED_CHARACTERS", "ERR_INVALID_PROTOCOL", "ERR_BAD_OPTION", "ERR_BAD_OPTION_VALUE"],
   ...["ERR_FR_MAX_BODY_LENGTH_EXCEEDED", "UND_ERR_INVALID_ARG", "UND_ERR_NOT_SUPPORTED"],
   ...["UND_ERR_REQ_CONTENT_LENGTH_MISMATCH", "UND_ERR_CLOSED", "UND_ERR_DESTROYED", "EMFILE", "ENFILE"],
+  ...[
+    "ERR_HTTP2_INVALID_CONNECTION_HEADERS",
+    "ERR_HTTP2_INVALID_HEADER_VALUE",
+    "ERR_HTTP2_HEADER_SINGLE_VALUE",
+  ],
+  ...["ERR_HTTP2_INVALID_PSEUDOHEADER", "ERR_HTTP2_PSEUDOHEADER_NOT_ALLOWED", "ERR_HTTP2_FRAME_ERROR"],
+  ...["ERR_HTTP2_CONNECT_AUTHORITY", "ERR_HTTP2_CONNECT_PATH", "ERR_HTTP2_CONNECT_SCHEME"],
   ...["EOPENBREAKER", "ESEMLOCKED"], // opossum
 ]);
 /** The refusals of cockatiel and rate-limiter-flexible. */
@@ -89,18 +102,22 @@ const GLOBALS = [globalThis, runInThisContext("globalThis") as object];
 /** Whose fault the error is. `signal` is the caller's, if the client knows it. */
 export function blame(error: unknown, signal?: AbortSignal, depth = 0): Blame {
   const chain = chainOf(error);
-  if (chain.some((link) => link instanceof RejectedError)) return "caller";
+  if (chain.some((link) => link instanceof RejectedError || isRejectionByProxy(link))) return "caller";
   const shown = signal?.aborted ? signal : get(inspect(error), "config")?.signal;
-  const aborted = chain.some(isAbort);
+  const aborted = chain.some(isAbort) || isAbortReason(error);
   if (shown?.aborted && (aborted || error === shown.reason || chain.includes(shown.reason as Thrown))) {
-    return meansTimeout(shown.reason) ? "timeout" : "cancelled";
+    return chainOf(shown.reason).some(isTimeout) ? "timeout" : "cancelled";
   }
   if (chain.some(isTimeout)) return "timeout";
   if (aborted) {
     const byTimer = chain.some(
       (link) => get(link, "type") === "aborted" && String(link.stack).includes(SIGNAL_TIMER),
     );
-    return byTimer || chain.some(meansTimeout) ? "timeout" : "cancelled";
+    // An SDK aborts its own request at its timeout, and wraps that. A minified one has no type.
+    const bySdk = chain
+      .slice(0, Math.max(chain.findIndex(isAbort), 0))
+      .some((link) => TIMEOUT_TEXT.test(messageOf(link)));
+    return byTimer || bySdk ? "timeout" : "cancelled";
   }
   if (isBadRedirect(chain)) return "dependency";
   if (chain.some(isMistake)) return "caller";
@@ -114,8 +131,7 @@ export function blame(error: unknown, signal?: AbortSignal, depth = 0): Blame {
   }
   // For the network, `fetch` rejects with a TypeError that has a cause.
   if (get(inspect(error), "cause") === undefined && isFromFetch(inspect(error))) {
-    if (inspect(error).name === "TypeError") return "caller";
-    return meansTimeout(error) ? "timeout" : "cancelled";
+    return inspect(error).name === "TypeError" ? "caller" : "cancelled";
   }
   return "dependency";
 }
@@ -213,9 +229,12 @@ export function isTimeout(error: Thrown): boolean {
   return grpcCode(error) === "DEADLINE_EXCEEDED";
 }
 
-/** Whether the reason of an abort, which the program chooses freely, speaks of a timeout. */
-function meansTimeout(reason: unknown): boolean {
-  return chainOf(reason).some(isTimeout) || TIMEOUT_TEXT.test(messageOf(reason));
+/** Whether `brama proxy` has answered in place of the dependency. It takes an error or a response. */
+export function isRejectionByProxy(error: Thrown): boolean {
+  if (responseStatus(error) !== 503) return false;
+  const { $response } = error as { $response?: unknown };
+  const headers = get(inspect(get(error, "response") ?? $response ?? error), "headers");
+  return !!handled(headers?.get?.("brama-rejected") ?? headers?.["brama-rejected"]);
 }
 
 /** axios and `fetch` wrap the error of an invalid `Location`. Alone, that looks like a mistake. */

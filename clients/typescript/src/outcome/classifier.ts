@@ -40,6 +40,8 @@ export interface Stated {
   readonly retryAfter?: number | undefined;
   /** The error is no thrown value, but a reason that the program or an adapter has written. */
   readonly isReason?: boolean;
+  /** The program itself has declared the call a failure. */
+  readonly isStated?: boolean;
   /** An adapter has taken the class from this response, which has the facts. */
   readonly response?: object;
 }
@@ -49,7 +51,7 @@ export interface Demands {
   readonly rules: ClassLookup;
   /** The receiver wants the durations of failures. */
   readonly isTimed: boolean;
-  readonly needsFacts: boolean;
+  readonly isAdaptive: boolean;
 }
 
 /** No method throws, whatever the error or the functions of the program do. */
@@ -106,7 +108,9 @@ export class Classifier {
     return describeError(error, {
       reason,
       errorClass,
-      evidence: demands.needsFacts ? evidence : undefined,
+      evidence,
+      isStated: stated.isStated,
+      isAdaptive: demands.isAdaptive,
       isTimed: demands.isTimed,
       isTimeout: found === "timeout",
       rules: demands.rules,

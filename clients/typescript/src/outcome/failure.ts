@@ -21,7 +21,7 @@ import { boundRetryAfter, parseRetryAfter } from "./retry-after.js";
 import { withoutStatement } from "./statements.js";
 import { isWord, typesOf } from "./type-names.js";
 import { typeReasonOf } from "./type-reason.js";
-import { wrongRequestIn } from "./wrong-requests.js";
+import { isWrongRequest, wrongRequestIn } from "./wrong-requests.js";
 
 export { parseRetryAfter };
 
@@ -92,6 +92,9 @@ export interface Choices {
   readonly evidence?: unknown;
   /** The cluster wants the durations of failures, so facts that repeat the class stay. */
   readonly isTimed?: boolean;
+  /** The program itself has declared the call a failure. */
+  readonly isStated?: boolean | undefined;
+  readonly isAdaptive?: boolean;
 }
 
 const MAX_CLASS = 64;
@@ -139,6 +142,12 @@ function factsOf(
   const facts = isTimeout ? { timeout: true } : factsIn(search(evidence));
   if (retryAfter > 0)
     for (const each of facts.members ?? [facts]) each.retry_after_ms ??= boundRetryAfter(retryAfter);
+  // Only its facts tell a wrong request from a failure that the program has stated.
+  if (isWrongRequest(facts)) {
+    const isSpared =
+      !choices.isStated || (choices.isAdaptive && facts.status !== 401 && facts.status !== 403);
+    return isSpared ? facts : undefined;
+  }
   const [only, ...others] = Object.keys(facts);
   if (others.length > 0) return facts;
   return !only || only === "network" || (!isTimed && repeatsClass(facts, errorClass)) ? undefined : facts;

@@ -1,8 +1,10 @@
 /** Judges the responses that `guardFetch` gets, and those that a guarded function returns. */
 
+import { Readable } from "node:stream";
+
 import { attempt } from "../base/errors.js";
 import { asObject, field, stored } from "../base/fields.js";
-import { isStatus } from "./blame.js";
+import { isRejectionByProxy, isStatus } from "./blame.js";
 import type { Stated } from "./classifier.js";
 import { findFacts } from "./facts.js";
 import { header } from "./link.js";
@@ -25,8 +27,8 @@ export interface ResultFailure extends Stated {
   readonly text: string;
 }
 
-/** A failure, the status of a 4xx that counts as a success, or undefined for any other success. */
-export type Judgement = ResultFailure | number | undefined;
+/** A number is the status of a 4xx that counts as a success. Undefined is any other success. */
+export type Judgement = ResultFailure | "ignored" | number | undefined;
 
 /** What the judgement of a response needs to know about its circuit. */
 export interface ResponseRules {
@@ -41,7 +43,9 @@ export function failedHeadOf(result: object): Head | undefined {
     if (!("status" in result || "statusCode" in result)) return undefined;
     const isOfFetch = (result as { [Symbol.toStringTag]?: unknown })[Symbol.toStringTag] === "Response";
     const shape = SHAPES.find((names) => names.every((name) => name in result));
-    const status = isOfFetch ? field(result, "status") : shape && stored(result, shape[0]);
+    // got answers a compressed body with a stream that has only getters.
+    const read = isOfFetch || result instanceof Readable ? field : stored;
+    const status = isOfFetch ? read(result, "status") : shape && read(result, shape[0]);
     if (!isStatus(status) || status < 400) return undefined;
     return { status, headers: asObject(field(result, "headers")) ?? {} };
   } catch {
@@ -63,9 +67,11 @@ export function judgeResponse({ status, headers }: Head, { report, view }: Respo
   return isThrottled || view.classes.counts(`${status}`) ? describe({ status, headers }) : status;
 }
 
-export function failureOf({ status, headers }: Head): ResultFailure {
+export function failureOf({ status, headers }: Head): ResultFailure | "ignored" {
+  if (attempt(() => isRejectionByProxy({ status, headers }))) return "ignored";
   const retryAfter = attempt(() => parseRetryAfter(header(headers, "retry-after"), header(headers, "date")));
-  return { ...describe({ status, headers }), retryAfter };
+  // Here, only the program's `isFailure` can have chosen a wrong request.
+  return { ...describe({ status, headers }), retryAfter, isStated: true };
 }
 
 function describe(response: Head): ResultFailure {

@@ -1,7 +1,7 @@
 /**
- * Knows wrong requests: for reasons, because a database can quote a value, and for the offline
- * breaker. Otherwise the cluster decides what a failure means. The numbers and SQLSTATEs are a copy
- * of tests/conformance/wrong-requests.json.
+ * Knows wrong requests: for reasons, because a database can quote a value, and for holds and the
+ * offline breaker. Otherwise the cluster decides what a failure means. The lists are a copy of
+ * tests/conformance/wrong-requests.json.
  */
 
 import { first } from "../base/fields.js";
@@ -15,6 +15,13 @@ const RPC_CODES = [
   "INVALID_ARGUMENT",
   "NOT_FOUND",
   "OUT_OF_RANGE",
+];
+
+/** The codes with which providers refuse the key of a service, without case and underscores. */
+const REVOKED_KEYS = [
+  ...["accessdeniedexception", "apikeyexpired", "apikeyinvalid", "authenticationerror", "expiredtoken"],
+  ...["expiredtokenexception", "invalidapikey", "invalidclient", "invalidsignatureexception"],
+  ...["invalidtoken", "keyinvalid", "unrecognizedclientexception"],
 ];
 
 const SQLSTATE = /^(?!22000|2200H)(?:22|23|02000|P0002|40001|40002|40P01|44000)/;
@@ -61,18 +68,27 @@ export function wrongRequestIn(chains: readonly Chain[]): string | undefined {
 }
 
 /** Whether the dependency has answered, and has refused only this request. */
-export function isWrongRequest(errorClass: string, facts: Facts | undefined): boolean {
-  // Facts that only repeat the class are left out.
-  if (!facts) return RPC_CODES.includes(errorClass) || isWrongStatus(Number(errorClass));
+export function isWrongRequest(facts: Facts): boolean {
   return (facts.members ?? [facts]).every((each) => {
     if (each.timeout ?? each.network ?? each.fatal ?? each.retry_after_ms !== undefined) return false;
-    if (each.status) return isWrongStatus(each.status);
+    if (each.status) return isWrongStatus(each.status) && !each.codes?.some(isRevokedKey);
     return !!each.codes?.some((code) => RPC_CODES.includes(code)) || answerOf([each]) !== undefined;
   });
 }
 
+/** Whether the adaptive policy takes a failure of this class without facts for a wrong request. */
+export function isWrongClass(errorClass: string): boolean {
+  return (
+    RPC_CODES.includes(errorClass) || (isWrongStatus(Number(errorClass)) && !/^40[13]$/.test(errorClass))
+  );
+}
+
 function isWrongStatus(status: number): boolean {
-  return status >= 400 && status < 500 && ![401, 403, 408, 429].includes(status);
+  return status >= 400 && status < 500 && status !== 408 && status !== 429;
+}
+
+function isRevokedKey(code: string): boolean {
+  return REVOKED_KEYS.includes(code.replaceAll("_", "").toLowerCase());
 }
 
 function answerOf(chain: Chain): string | undefined {

@@ -145,7 +145,8 @@ export class Reporter {
       let interval = this.context.reportInterval;
       for (const gate of this.leaving) if (gate.recorder.outcomes.isIdle) this.leaving.delete(gate);
       for (const gate of this.allGates()) {
-        if (this.due.has(gate) || !gate.recorder.outcomes.isIdle) this.due.set(gate, true);
+        if (this.due.has(gate) || !gate.recorder.outcomes.isIdle || gate.state.unanswered.hasCalls)
+          this.due.set(gate, true);
         interval = Math.min(interval, gate.state.report.every);
       }
       this.regularAt = now + interval * between(0.75, 1);
