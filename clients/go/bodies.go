@@ -34,7 +34,6 @@ func newDownload(body io.ReadCloser, call *Call, cancel func()) *download {
 		call.circuit.gate.StopTiming(&call.ticket)
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.noteDelivery()
 		call.circuit, d.timer = nil, time.AfterFunc(bodyWaitLimit, func() {
 			d.endIf(nil, func() bool {
 				d.late = true
@@ -44,9 +43,6 @@ func newDownload(body io.ReadCloser, call *Call, cancel func()) *download {
 	}
 	return d
 }
-
-// noteDelivery keeps a caller who leaves a flowing body from causing a timeout. It needs the lock.
-func (d *download) noteDelivery() { d.call.circuit.gate.NoteDelivery(&d.call.ticket) }
 
 func (d *download) Read(buffer []byte) (int, error) {
 	d.mu.Lock()
@@ -59,7 +55,7 @@ func (d *download) Read(buffer []byte) (int, error) {
 	}
 	d.endIf(cause, func() bool {
 		if d.reading = false; count > 0 && d.call.circuit != nil {
-			d.noteDelivery()
+			d.call.circuit.gate.NoteDelivery(&d.call.ticket)
 		}
 		return err != nil || d.late
 	})

@@ -115,11 +115,16 @@ func (c *Call) begin(ctx context.Context, circuit *Circuit) (err error) {
 		}
 		return err
 	}
+	c.start(ctx, circuit)
+	return nil
+}
+
+// start follows the admission.
+func (c *Call) start(ctx context.Context, circuit *Circuit) {
 	c.circuit, c.ctx = circuit, c.ticket.Context(ctx)
 	if circuit.timeout > 0 {
 		c.startLimit()
 	}
-	return nil
 }
 
 func (c *Call) startLimit() {
@@ -147,9 +152,8 @@ func (c *Call) Context() context.Context { return c.ctx }
 // Done ends the call with its error. The first of these rules that applies decides:
 //
 //   - A call that has passed [Settings.Timeout] is a failure of the class timeout.
-//   - A call with an error is ignored if its caller has cancelled it, unless it has hung: see
-//     [Config.DropLimit]. So do not cancel the context of Allow before Done. A passed deadline is
-//     no cancellation.
+//   - A call with an error is ignored if its caller has cancelled it: see [Config.DropLimit]. So
+//     do not cancel the context of Allow before Done. A passed deadline is no cancellation.
 //   - It is ignored if the error is the rejection of another circuit, or if IsExcluded says so.
 //   - It is a success if IsSuccessful says so. Without that function, it is one if err is nil.
 //   - It is ignored if net/http or grpc-go has found the request invalid, or if a limiter, a pool or
@@ -178,7 +182,7 @@ func (c *Call) classify(err error, response *http.Response) outcome.Outcome {
 	g := c.circuit.gate
 	return c.circuit.classifier.Classify(c.ctx, err, outcome.EndedCall{
 		AdmittedAt: c.ticket.AdmittedAt, SawSuccess: g.SawSuccess(&c.ticket), ReportsLoad: g.ReportsLoad(),
-		IsAdaptive: g.MayBeAdaptive(), Response: response,
+		Response: response,
 	})
 }
 

@@ -59,8 +59,8 @@ type Config struct {
 	Logger *slog.Logger
 
 	// DropLimit makes a call that its caller cancels after so long a failure of the class timeout.
-	// With Off, all cancelled calls are ignored. By default, one counts if it has run for far longer
-	// than the successes of its circuit, and none has ended meanwhile.
+	// By default, cancelled calls are ignored, and five in a row after the same wait throttle this
+	// process: see [CauseUnanswered]. With Off, they are only ignored.
 	DropLimit time.Duration
 	// Classify and Reason choose the class and the reason of a failure, or return "" for the usual
 	// one. What a [Failure] states goes first. A reason still loses its secrets.

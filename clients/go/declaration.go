@@ -13,10 +13,11 @@ import (
 
 // A sharedCircuit is what all declarations of one circuit have in common.
 type sharedCircuit struct {
-	client  *Client
-	name    base.Name
-	gate    *admission.Gate
-	results outcome.CheckedTypes
+	client    *Client
+	name      base.Name
+	gate      *admission.Gate
+	results   outcome.CheckedTypes
+	redirects redirects
 	// The value of Client.added at the last use.
 	usedAt atomic.Uint64
 

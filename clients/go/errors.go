@@ -52,14 +52,15 @@ type Cause string
 
 // The causes of a [RejectedError].
 const (
-	CauseOpen      Cause = "open"
-	CauseHalfOpen  Cause = "half_open"
-	CauseForced    Cause = "forced"
-	CauseSuspended Cause = "suspended"
-	CauseShedding  Cause = "shedding"
-	CauseRamp      Cause = "ramp"
-	CauseHold      Cause = "hold"
-	CauseOffline   Cause = "offline"
+	CauseOpen       Cause = "open"
+	CauseHalfOpen   Cause = "half_open"
+	CauseForced     Cause = "forced"
+	CauseSuspended  Cause = "suspended"
+	CauseShedding   Cause = "shedding"
+	CauseRamp       Cause = "ramp"
+	CauseHold       Cause = "hold"
+	CauseOffline    Cause = "offline"
+	CauseUnanswered Cause = "unanswered"
 )
 
 func (e *RejectedError) Error() string {

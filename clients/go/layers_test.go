@@ -33,7 +33,8 @@ var rooms = map[string]room{
 	// It reads the errors and responses of these packages, and connects to nothing.
 	"outcome": {below: []string{"base"}, network: []string{
 		"net.Addr", "net.DNSError", "net.ErrClosed", "net.OpError", "net.TCPAddr", "url.Error", "url.PathUnescape",
-		"http.CanonicalHeaderKey", "http.Header", "http.ParseTime", "http.Response", "http.StatusForbidden", "http.StatusText",
+		"http.CanonicalHeaderKey", "http.Header", "http.ParseTime", "http.Response", "http.StatusForbidden", "http.StatusServiceUnavailable",
+		"http.StatusText",
 	}},
 	"admission": {below: []string{"base", "outcome"}},
 	"transport": {below: []string{"base"}, network: []string{"*"}, startsGoroutines: true},

@@ -31,8 +31,14 @@ func (c *Call) judge(response *http.Response, isFailure func(*http.Response) boo
 		failed = status == http.StatusTooManyRequests || status >= 500
 	}
 	switch {
+	case outcome.IsRejectionByProxy(response):
+		c.end(outcome.Outcome{Kind: outcome.Ignored})
 	case failed:
-		c.end(c.classify(&Failure{Err: &StatusError{status}, RetryAfter: outcome.RetryAfter(response.Header)}, response))
+		o := c.classify(&Failure{Err: &StatusError{status}, RetryAfter: outcome.RetryAfter(response.Header)}, response)
+		if o.IsWrongRequest(false) {
+			o.Facts = nil // They would spare what the program's own rule has made a failure.
+		}
+		c.end(o)
 	case isFailure != nil || status < 400:
 	case (outcome.IsQuotaRefusal(response) && g.ReportsLoad()) || g.CountsClass(strconv.Itoa(status)):
 		// Only the facts have the time to retry, so that HonorRetryAfter does not act on it.

@@ -108,9 +108,9 @@ type stateError string
 func (e stateError) Error() string    { return "refused" }
 func (e stateError) SQLState() string { return string(e) }
 
-func TestOfflineOnlyAnAdaptiveCircuitExcusesWrongRequests(t *testing.T) {
-	wrong := []error{&StatusError{404}, stateError("23505"), sql.ErrNoRows, fmt.Errorf("rpc error: code = NotFound desc = no")}
-	real := []error{&StatusError{401}, &StatusError{429}, &StatusError{503}, stateError("53300"), errBoom}
+func TestTheOfflineBreakerCountsNoWrongRequest(t *testing.T) {
+	wrong := []error{&StatusError{404}, &StatusError{401}, stateError("23505"), sql.ErrNoRows, fmt.Errorf("rpc error: code = NotFound desc = no")}
+	real := []error{&Failure{Class: "401"}, &StatusError{429}, &StatusError{503}, stateError("53300"), errBoom}
 	opens := func(policy Policy, err error) bool {
 		config := unreachableConfig(t)
 		config.UnreachableAfter = time.Millisecond
@@ -127,7 +127,7 @@ func TestOfflineOnlyAnAdaptiveCircuitExcusesWrongRequests(t *testing.T) {
 		return states[StateOpen]
 	}
 	for _, err := range wrong {
-		equal(t, fmt.Sprint(err, opens(Policy{Adaptive: On}, err), opens(Policy{}, err)), fmt.Sprint(err, false, true))
+		equal(t, fmt.Sprint(err, opens(Policy{Adaptive: On}, err), opens(Policy{}, err)), fmt.Sprint(err, false, false))
 	}
 	for _, err := range real {
 		equal(t, fmt.Sprint(err, opens(Policy{Adaptive: On}, err)), fmt.Sprint(err, true))

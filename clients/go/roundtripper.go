@@ -14,6 +14,9 @@ import (
 // soon as the caller does not wait for the body. A failed response and a stream of server-sent
 // events end their calls with the head.
 //
+// A redirect and the request that follows it to the same circuit are one call. A rejection by
+// `brama proxy` is ignored.
+//
 // Errors count as in [Call.Done]. A request is ignored if its own body fails. If its time ends in
 // the queue of [http.Transport.MaxConnsPerHost], it is ignored only if a call of the circuit has
 // succeeded in this process meanwhile. A failed response is a [*StatusError] for the circuit's
@@ -61,18 +64,21 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	if response.Request == sent {
 		response.Request = request
 	}
-	t.follow(&call, response)
+	t.follow(&call, request, response)
 	return response, nil
 }
 
 // follow ends the call with the head of the response, or leaves that to the body.
-func (t *Transport) follow(call *Call, response *http.Response) {
+func (t *Transport) follow(call *Call, request *http.Request, response *http.Response) {
 	hasBody := response.Body != nil && response.Body != http.NoBody && response.StatusCode != http.StatusSwitchingProtocols
 	isLimited, cancel := call.limit != nil, func() {}
 	if hasBody && isLimited {
 		cancel, call.limit.cancel = call.limit.cancel, cancel
 	}
-	if call.judge(response, t.IsFailure); !hasBody || strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") {
+	if call.judge(response, t.IsFailure); call.circuit != nil {
+		call.noteRedirect(request, response)
+	}
+	if !hasBody || strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") {
 		call.Done(nil)
 	}
 	if hasBody && (isLimited || call.circuit != nil) {
@@ -97,7 +103,7 @@ func (t *Transport) allow(request *http.Request) (Call, error) {
 	} else if circuit == nil {
 		return Call{}, base.ConfigError("a Transport needs Circuit or CircuitFor")
 	}
-	return circuit.Allow(request.Context())
+	return circuit.allowRequest(request)
 }
 
 func (t *Transport) base() http.RoundTripper {

@@ -62,6 +62,60 @@ func TestTheTransportCountsResponsesAndCancellations(t *testing.T) {
 	equal(t, status(t, circuit).Totals.Failures, 3)
 }
 
+func TestARedirectToTheSameCircuitIsNoSignOfHealth(t *testing.T) {
+	target := dependency(t, func() {})
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
+		http.Redirect(w, request, target+request.URL.Path, http.StatusFound)
+	}))
+	defer server.Close()
+	totals := func(path string, check func(*http.Request, []*http.Request) error) Totals {
+		circuit := standalone(t, Settings{})
+		client := &http.Client{Transport: &Transport{Circuit: circuit}, CheckRedirect: check, Timeout: time.Minute}
+		for range 10 {
+			if response, err := client.Get(server.URL + path); err == nil {
+				must(t, response.Body.Close())
+			}
+		}
+		return status(t, circuit).Totals
+	}
+	// The first redirect is a success, because nothing has shown yet that the client follows it.
+	equal(t, totals("/503", nil), Totals{Successes: 1, Ignored: 4, Failures: 5, Rejected: 5})
+	equal(t, totals("/200", nil), Totals{Successes: 11, Ignored: 9})
+	stay := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+	equal(t, totals("/503", stay), Totals{Successes: 10})
+}
+
+func TestARequestThatNeverReachesTheDependencyIsIgnored(t *testing.T) {
+	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, request *http.Request) {
+		if request.URL.Path == "/reset" {
+			panic(http.ErrAbortHandler)
+		} else if request.URL.Path == "/proxy" {
+			w.Header().Set("Brama-Rejected", "open")
+			w.WriteHeader(http.StatusServiceUnavailable)
+		}
+	}))
+	server.EnableHTTP2, server.Config.MaxHeaderBytes = true, 4096
+	server.StartTLS()
+	defer server.Close()
+	circuit := standalone(t, Settings{})
+	transport := &Transport{Circuit: circuit, Base: server.Client().Transport}
+	get(t, transport, server.URL)
+	for _, change := range []func(*http.Request){
+		func(r *http.Request) { r.Header.Set("Cookie", strings.Repeat("a", 40_000)) },
+		func(r *http.Request) { r.Header.Set("Connection", "upgrade") },
+		func(r *http.Request) { r.Host = "a b" },
+		func(r *http.Request) { r.URL.Path = "/reset" },
+	} {
+		request, err := http.NewRequest(http.MethodGet, server.URL, nil)
+		must(t, err)
+		change(request)
+		_, err = transport.RoundTrip(request)
+		equal(t, err != nil, true)
+	}
+	get(t, transport, server.URL+"/proxy")
+	equal(t, status(t, circuit).Totals, Totals{Successes: 1, Ignored: 4, Failures: 1})
+}
+
 func TestTheTimeoutOfAnHTTPClientIsAFailure(t *testing.T) {
 	url := dependency(t, func() {})
 	circuit := openedByATimeout(t, 0)

@@ -2,9 +2,11 @@ package bramatest
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -13,10 +15,10 @@ import (
 )
 
 // leave makes a call that takes so long, and cancels it after patience.
-func leave(circuit *brama.Circuit, takes, patience time.Duration) {
+func leave(circuit *brama.Circuit, takes, patience time.Duration) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer time.AfterFunc(patience, cancel).Stop()
-	circuit.Do(ctx, func(ctx context.Context) error { return pass(ctx, takes) })
+	return circuit.Do(ctx, func(ctx context.Context) error { return pass(ctx, takes) })
 }
 
 func pass(ctx context.Context, pause time.Duration) error {
@@ -45,59 +47,59 @@ func (d drip) Read([]byte) (int, error) {
 	return 1, nil
 }
 
-func leaveDownload(circuit *brama.Circuit, gap time.Duration) {
+func leaveDownload(circuit *brama.Circuit, gap time.Duration) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	time.AfterFunc(950*time.Millisecond, cancel)
 	request, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://127.0.0.1/", nil)
-	response, _ := (&brama.Transport{Circuit: circuit, Base: drip{gap: gap}}).RoundTrip(request)
-	io.Copy(io.Discard, response.Body)
-}
-
-func together(calls ...func()) {
-	var group sync.WaitGroup
-	for _, call := range calls {
-		group.Go(func() { ; call() })
+	response, err := (&brama.Transport{Circuit: circuit, Base: drip{gap: gap}}).RoundTrip(request)
+	if err == nil {
+		_, err = io.Copy(io.Discard, response.Body)
 	}
-	group.Wait()
+	return err
 }
 
-func TestOnlyACallThatHangsIsATimeoutWhenItIsCancelled(t *testing.T) {
-	const quick, hour = 20 * time.Millisecond, time.Hour
-	hang := func(c *brama.Circuit) func() { return func() { leave(c, hour, time.Second) } }
+func TestOnlyCallsThatAreAllCancelledAfterTheSameWaitAreThrottled(t *testing.T) {
+	const ms, hour = time.Millisecond, time.Hour
+	type call = func(c *brama.Circuit, index time.Duration) error
+	hang := func(patience time.Duration) call {
+		return func(c *brama.Circuit, _ time.Duration) error { return leave(c, hour, patience) }
+	}
 	for title, c := range map[string]struct {
-		normal, dropLimit time.Duration
-		run               func(*brama.Circuit)
-		failures          uint64
+		// The time between the starts of 100 calls.
+		gap, dropLimit time.Duration
+		call           call
+		isThrottled    bool
 	}{
-		"a hang":              {quick, 0, func(c *brama.Circuit) { hang(c)(); hang(c)() }, 2},
-		"after a long outage": {quick, 0, func(c *brama.Circuit) { time.Sleep(hour); hang(c)() }, 1},
-		"a body that hangs":   {quick, 0, func(c *brama.Circuit) { leaveDownload(c, hour) }, 1},
-		"a group":             {quick, 0, func(c *brama.Circuit) { together(hang(c), hang(c), hang(c)) }, 1},
-		"near a long success": {700 * time.Millisecond, 0, func(c *brama.Circuit) { hang(c)(); hang(c)(); hang(c)() }, 2},
-		"polls, one by one": {quick, 0, func(c *brama.Circuit) {
-			var polls []func()
-			for index := range time.Duration(5) {
-				polls = append(polls, func() { leave(c, hour, time.Second+index*100*time.Millisecond) })
-			}
-			together(polls...)
-		}, 1},
-		"no success yet": {0, 0, func(c *brama.Circuit) { hang(c)() }, 0},
-		"a short wait":   {quick, 0, func(c *brama.Circuit) { leave(c, hour, 200*time.Millisecond) }, 0},
-		"a long call":    {time.Second, 0, func(c *brama.Circuit) { hang(c)() }, 0},
-		"a hedged call":  {quick, 0, func(c *brama.Circuit) { together(hang(c), func() { leave(c, quick, hour) }) }, 0},
-		"a flowing body": {quick, 0, func(c *brama.Circuit) { leaveDownload(c, 100*time.Millisecond) }, 0},
-		"a slow body":    {quick, 0, func(c *brama.Circuit) { leaveDownload(c, 600*time.Millisecond) }, 0},
-		"a drop limit":   {quick, time.Minute, func(c *brama.Circuit) { hang(c)() }, 0},
-		"no drop limit":  {quick, brama.Off, func(c *brama.Circuit) { hang(c)() }, 0},
+		"a hang":                   {100 * ms, 0, hang(time.Second), true},
+		"a body that never begins": {100 * ms, 0, func(c *brama.Circuit, _ time.Duration) error { return leaveDownload(c, hour) }, true},
+		"one loop of long polls":   {1301 * ms, 0, hang(1300 * ms), false},
+		"users who leave":          {100 * ms, 0, func(c *brama.Circuit, i time.Duration) error { return leave(c, hour, (1000+i*1637%5000)*ms) }, false},
+		"a deployment":             {100 * ms, 0, func(c *brama.Circuit, i time.Duration) error { return leave(c, hour, (20_000-100*i)*ms) }, false},
+		"a group":                  {0, 0, hang(time.Second), false},
+		"short waits":              {100 * ms, 0, hang(200 * ms), false},
+		"some answers":             {100 * ms, 0, func(c *brama.Circuit, i time.Duration) error { return leave(c, 900*ms+i%4*hour, time.Second) }, false},
+		"flowing bodies":           {100 * ms, 0, func(c *brama.Circuit, _ time.Duration) error { return leaveDownload(c, 100*ms) }, false},
+		"a drop limit":             {100 * ms, time.Minute, hang(time.Second), false},
+		"no drop limit":            {100 * ms, brama.Off, hang(time.Second), false},
 	} {
 		for _, adaptive := range []brama.Switch{0, brama.On} {
 			synctest.Test(t, func(t *testing.T) {
 				circuit := NewClient(t).MustCircuit(brama.Settings{Name: "pay", DropLimit: c.dropLimit, Policy: brama.Policy{Adaptive: adaptive}})
-				if c.normal > 0 {
-					leave(circuit, c.normal, hour)
+				var calls sync.WaitGroup
+				var rejected atomic.Int32
+				for index := range time.Duration(100) {
+					calls.Go(func() {
+						if rejection, ok := errors.AsType[*brama.RejectedError](c.call(circuit, index)); ok {
+							if rejected.Add(1); rejection.Cause != brama.CauseUnanswered {
+								t.Error(title, rejection)
+							}
+						}
+					})
+					time.Sleep(c.gap)
 				}
-				c.run(circuit)
-				if found, _ := circuit.Status(context.Background()); found.Totals.Failures != c.failures {
+				calls.Wait()
+				found, _ := circuit.Status(context.Background())
+				if count := rejected.Load(); found.Totals.Failures > 0 || (c.isThrottled && count < 65) || (!c.isThrottled && count > 0) {
 					t.Error(title, found.Totals)
 				}
 			})

@@ -68,13 +68,14 @@ func newWaitLimits(ctx context.Context, timeout, longest time.Duration, now base
 func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) error {
 	now, stalls := base.Now(), g.env.Stalls
 	t.askedAt, t.AdmittedAt, t.stalled = now, now, stalls.Before(now)
-	g.markSuccesses(t)
+	t.successes = g.allSuccesses.Load()
 	// After a pause of the process, the cached results can be out of date. An update renews them.
 	if stalls.LatestPause() != g.lastPause.Load() {
 		g.update(func(base.Instant) {})
 	}
-	// The cached result of check 9: all calls are admitted.
+	// The cached result of check 10: all calls are admitted.
 	if t.grant = g.fast.Load(); t.grant != nil {
+		g.unanswered.Admitted.Add(1)
 		// An adaptive circuit counts its running calls, also while it has no limit.
 		if g.load.isCounted() {
 			g.takeSlot(ctx, t, g.outerOf(ctx), timeout)
@@ -85,6 +86,7 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 	outer := g.outerOf(ctx)
 	if outer != nil && outer.isProbe {
 		t.grant = nestedGrant
+		g.unanswered.Admitted.Add(1)
 		return nil
 	}
 	// The cached result of check 5: all calls are rejected.
@@ -95,7 +97,7 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 	call := newCaller(ctx, timeout, g.env.Settings.AcquireTimeout, outer, now)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	// The cached result of check 9 with slow calls, whose timers need the lock.
+	// The cached result of check 10 with slow calls, whose timers need the lock.
 	if g.quiet != nil {
 		g.start(ctx, t, g.quiet, outer, timeout)
 		return nil
@@ -137,11 +139,21 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 			call.awaitsProbe, call.permit = false, min(waitUntil, now.Add(g.env.Settings.AcquireTimeout))
 		}
 		t.AdmittedAt, t.stalled = now, stalls.Before(now)
-		g.markSuccesses(t)
+		t.successes = g.allSuccesses.Load()
 	}
 }
 
-// decide makes the checks 2 to 9. It returns a grant if the call is admitted, or else the time
+// AdmitAfter admits a call that continues one which was no probe, as a request after a redirect does.
+func (g *Gate) AdmitAfter(ctx context.Context, t, ended *Ticket, timeout time.Duration) {
+	now := base.Now()
+	t.askedAt, t.AdmittedAt, t.stalled, t.successes = now, now, g.env.Stalls.Before(now), g.allSuccesses.Load()
+	outer := g.outerOf(ctx)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.start(ctx, t, ended.grant, outer, timeout)
+}
+
+// decide makes the checks 2 to 10. It returns a grant if the call is admitted, or else the time
 // until which the call waits for a change. If it returns neither, the call is rejected, and
 // g.rejection says why.
 func (g *Gate) decide(now base.Instant, call *caller) (*grant, base.Instant) {
@@ -191,6 +203,21 @@ func (g *Gate) decide(now base.Instant, call *caller) (*grant, base.Instant) {
 	case now < v.rampUntil && rand.Float64() >= v.rampShare(now):
 		return g.reject(causeRamp, "the circuit has just closed", RetryHint{pause: retrySoon})
 	}
-	// 9. Admit.
+	// 9. Throttle, and 10. Admit.
+	return g.decideThrottled(now, call)
+}
+
+// throttles reports whether the throttle decides about the calls.
+func (g *Gate) throttles(now base.Instant) bool {
+	return g.unanswered.Throttle.IsOn() && g.env.Settings.OnUnreachable != base.UnreachableAllow && now >= g.view.modeUntil
+}
+
+// decideThrottled is the last check of decide. An inner call passes with its outer call.
+func (g *Gate) decideThrottled(now base.Instant, call *caller) (*grant, base.Instant) {
+	if g.throttles(now) && !call.outer.sharesSlot() {
+		if next := g.unanswered.Throttle.Admit(now); next != 0 {
+			return g.rejectIn(base.StateClosed, causeUnanswered, "", RetryHint{at: next})
+		}
+	}
 	return g.current, 0
 }

@@ -47,9 +47,7 @@ type Gate struct {
 	mu sync.Mutex
 	// The calls that have succeeded in this process. Reading it needs no lock.
 	allSuccesses atomic.Uint64
-	// Those of them whose response had a status from 400 to 499.
-	allClientErrors atomic.Uint64
-	hangs           outcome.HangRule
+	unanswered   outcome.Unanswered
 	// The probes in a row that have returned a query which has not run.
 	unrunProbes int
 	// The grant that all calls of this generation get, except probes.
@@ -223,6 +221,9 @@ func (g *Gate) refresh(now base.Instant) {
 		admitsAll = state == base.StateClosed
 		// The first calls of a circuit wait while a node without a quorum may still tell its mode.
 		steady = admitsAll && now >= g.offlineAt && !g.awaitsMode(now)
+	}
+	if g.throttles(now) {
+		admitsAll, steady = false, false
 	}
 	// A ramp ends without a new view, so the log needs a timer for it.
 	if g.rejecting && admitsAll {

@@ -68,7 +68,7 @@ func (g *Gate) decideLocally(now base.Instant, call *caller) (*grant, base.Insta
 		// The gate's state is still "closed" if this call could not wait for the first view.
 		return g.rejectIn(base.StateOpen, causeOffline, "the cluster does not decide about this circuit now", RetryHint{pause: offlineRetry})
 	case choice == base.UnreachableAllow || b.state == base.StateClosed:
-		return g.current, 0
+		return g.decideThrottled(now, call)
 	case b.state == base.StateOpen:
 		return g.reject(g.localCause(), b.reason, RetryHint{at: b.retryAt})
 	case b.probes.coversCall(now):
@@ -127,18 +127,9 @@ func (g *Gate) refreshBreaker(now base.Instant) {
 	g.breaker.advance(now)
 }
 
-// hasAdaptiveBreaker reports whether the offline breaker of an adaptive circuit decides.
-func (g *Gate) hasAdaptiveBreaker() bool {
-	if g.view.missing() {
-		return g.breaker != nil && g.registration.IsAdaptive
-	}
-	return g.breaker != nil && g.report.Load
-}
-
-// excusesOffline reports whether o is a wrong request that the offline breaker does not count,
-// because the adaptive policy would not.
-func (g *Gate) excusesOffline(o *outcome.Outcome) bool {
-	return o.Kind == outcome.Failed && g.hasAdaptiveBreaker() && !g.view.hasOwnRule(o.Class) && o.IsWrongRequest()
+// spares reports whether o is a wrong request for which no user has a rule.
+func (g *Gate) spares(o *outcome.Outcome) bool {
+	return o.Kind == outcome.Failed && o.IsWrongRequest(g.MayBeAdaptive()) && !g.view.hasOwnRule(o.Class)
 }
 
 // endLocalProbe closes the breaker after a successful probe, and opens it again after a failed one.

@@ -28,7 +28,7 @@ func (g *Gate) noteOfflineCall(t *Ticket, o *outcome.Outcome) {
 	if r := &g.offlineCalls; o.Kind == outcome.Succeeded && !o.WasSlow && r.probeAt != 0 && r.generation == 0 && r.successes < math.MaxInt32 {
 		r.successes++
 	}
-	if g.env.Alone.Load() || !(isProbe || (o.Kind == outcome.Failed && !g.view.ignores(o.Class) && !g.excusesOffline(o))) {
+	if g.env.Alone.Load() || !(isProbe || (o.Kind == outcome.Failed && !g.view.ignores(o.Class) && !g.spares(o))) {
 		return
 	}
 	now := base.Now()

@@ -22,8 +22,8 @@ const rateReportGap = 100 * time.Millisecond
 func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	var now base.Instant
 	var stalled time.Duration
-	if o.MayHaveHung || o.IsUnrun {
-		o = g.reviewIgnored(t, o)
+	if o.IsUnrun {
+		o = g.reviewUnrun(t, o)
 	}
 	// Only calls that can become slow and timeouts need the clock here.
 	if t.timer.serial != 0 || o.Class == outcome.ClassTimeout {
@@ -44,8 +44,9 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if o.Kind == outcome.Succeeded {
-		g.noteSuccess(t)
+		g.allSuccesses.Add(1)
 	}
+	g.unanswered.OnEnd(&o, t.AdmittedAt, t.hasDelivered)
 	if t.cohort != nil {
 		g.load.end(t, &o)
 	}
@@ -140,7 +141,7 @@ func (g *Gate) countResult(t *Ticket, o *outcome.Outcome, draw float64, now base
 		i.complete = true
 		g.hurry(Urgent)
 	}
-	isExcused := g.excusesOffline(o)
+	isExcused := g.spares(o)
 	if isFailure && !isExcused {
 		g.own.add(1, true, &g.view.offline, now)
 	} else if !isFailure {
@@ -252,6 +253,10 @@ func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base
 	} else if g.hasPeriod(granted) && g.isOrdinary(granted) {
 		if w.period.began == 0 {
 			w.period.began = now
+		}
+		// For a rate, a wrong request is a good call.
+		if g.spares(o) {
+			o = &outcome.Outcome{Kind: outcome.Succeeded, WasSlow: o.WasSlow}
 		}
 		w.period.count(o, count, g.report.Order)
 		if o.Kind <= outcome.Failed && g.watchesRate() {

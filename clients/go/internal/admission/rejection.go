@@ -20,14 +20,15 @@ const recentFailureAge = time.Minute
 type Cause string
 
 const (
-	causeOpen      Cause = "open"
-	causeHalfOpen  Cause = "half_open"
-	causeForced    Cause = "forced"
-	causeSuspended Cause = "suspended"
-	causeShedding  Cause = "shedding"
-	causeRamp      Cause = "ramp"
-	causeHold      Cause = "hold"
-	causeOffline   Cause = "offline"
+	causeOpen       Cause = "open"
+	causeHalfOpen   Cause = "half_open"
+	causeForced     Cause = "forced"
+	causeSuspended  Cause = "suspended"
+	causeShedding   Cause = "shedding"
+	causeRamp       Cause = "ramp"
+	causeHold       Cause = "hold"
+	causeOffline    Cause = "offline"
+	causeUnanswered Cause = "unanswered"
 
 	// rejectIn replaces causeState with causeOpen or causeHalfOpen.
 	causeState Cause = ""
@@ -41,6 +42,8 @@ var explanations = map[Cause]string{
 	causeRamp:      "the circuit has just closed, and allows only a part of the calls",
 	causeHold:      "the calls of this client have failed, and the cluster has not answered yet",
 	causeOffline:   "this client decides without the cluster",
+	causeUnanswered: "the last calls of this client were cancelled after the same wait, without an answer; " +
+		"if they are long polls, exempt the circuit with `brama mode NAME forced_closed`",
 }
 
 type Rejection struct {
@@ -123,7 +126,7 @@ func (g *Gate) awaitRampEnd(now base.Instant) {
 func (g *Gate) countRejection(now base.Instant) error {
 	g.rejections.Add(1)
 	g.backOff(now)
-	if cause := g.rejection.Cause; cause != causeForced && cause != causeRamp && cause != causeShedding {
+	if cause := g.rejection.Cause; cause != causeForced && cause != causeRamp && cause != causeShedding && cause != causeUnanswered {
 		g.own.add(1, false, &g.view.offline, now)
 	}
 	return g.rejectionError

@@ -33,8 +33,7 @@ func (g *Gate) beginStreak(granted *grant, i *item, o *outcome.Outcome) {
 	// A streak asks for no report, so it may count an awaited success only if the failure has
 	// asked.
 	waits := g.reportNextSuccess && !g.report.Failures
-	// A streak takes all failures of one class alike, but only some of them can be wrong requests.
-	if g.steady && !g.hasAdaptiveBreaker() && granted == g.current && !o.WasSlow && !i.complete && !waits && g.view.offline.Rate == 0 {
+	if g.steady && !g.spares(o) && granted == g.current && !o.WasSlow && !i.complete && !waits && g.view.offline.Rate == 0 {
 		rule := g.view.ruleOf(o.Class)
 		g.streak, g.quiet = streak{granted, i, o.Class, rule, g.limitOf(rule), min(g.room, maxStreak)}, nil
 	}
@@ -65,7 +64,7 @@ func (g *Gate) extendStreak(granted *grant, o *outcome.Outcome, draw float64) bo
 // extendStreakRun adds a failure to its run and returns true, unless it needs the general path.
 func (g *Gate) extendStreakRun(o *outcome.Outcome) bool {
 	s := &g.streak
-	if o.RetryAfter > 0 || o.Class != s.class || s.limit == 1 || !s.item.facts.HasRoomFor(&o.Failure) {
+	if o.RetryAfter > 0 || o.Class != s.class || s.limit == 1 || g.spares(o) || !s.item.facts.HasRoomFor(&o.Failure) {
 		return false
 	}
 	index := slices.IndexFunc(g.runs, func(r run) bool { return r.rule == s.rule })

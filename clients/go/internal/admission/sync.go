@@ -35,6 +35,11 @@ func (g *Gate) Take(isRegular bool) (items []TakenItem, every time.Duration) {
 	if g.refresh(now); g.report.Load {
 		g.load.addToItems(items, g.share, now)
 	}
+	if isRegular {
+		if calls := g.unanswered.Take(now); calls != nil {
+			items = append(items, TakenItem{&base.ReportItem{Name: g.name, Generation: new(int64), Unanswered: calls}, now})
+		}
+	}
 	return append(items, g.offlineCalls.take(g.name, now)...), g.report.Limit(base.Forever)
 }
 

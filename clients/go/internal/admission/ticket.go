@@ -39,11 +39,10 @@ type Ticket struct {
 	stalled time.Duration
 	// How many calls of the circuit had succeeded in this process at AdmittedAt.
 	successes uint64
-	// How many of those had a status from 400 to 499.
-	clientErrors uint64
 	// ClientError is the status of the call's response, if that is a 4xx which counts as a success.
 	ClientError int
-	deliveries  outcome.Deliveries
+	// The call has handed a part of a body to its caller.
+	hasDelivered bool
 }
 
 // Context is the context for the work of the call. parent is the one that Admit has got.
@@ -66,51 +65,28 @@ func (t *Ticket) MarkGoroutine() (unmark func()) { return t.outer.markGoroutine(
 // SawSuccess reports whether another call has succeeded since the admission of t. It needs no lock.
 func (g *Gate) SawSuccess(t *Ticket) bool { return g.allSuccesses.Load() > t.successes }
 
-// markSuccesses lets the end of the call tell whether another one has succeeded meanwhile.
-func (g *Gate) markSuccesses(t *Ticket) {
-	t.successes, t.clientErrors = g.allSuccesses.Load(), g.allClientErrors.Load()
-}
-
-// noteSuccess needs the lock. A call within one tick of the stalls is too short to need the clock.
-func (g *Gate) noteSuccess(t *Ticket) {
-	g.allSuccesses.Add(1)
-	if t.ClientError != 0 {
-		g.allClientErrors.Add(1)
-	} else if tick := g.env.Stalls.LastTick(); tick != 0 && tick <= t.AdmittedAt {
-		g.hangs.NoteSuccess(0, t.AdmittedAt)
-	} else {
-		now := base.Now()
-		g.hangs.NoteSuccess(now.Since(t.AdmittedAt), now)
+// NoteDelivery says that a call has handed a part of a body to its caller, which is an answer.
+func (g *Gate) NoteDelivery(t *Ticket) {
+	if !t.hasDelivered {
+		t.hasDelivered = true
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if g.unanswered.OnAnswer(); !g.steady {
+			g.refresh(base.Now())
+		}
 	}
 }
 
-// NoteDelivery says that a call has handed something to its caller. It needs no lock.
-func (g *Gate) NoteDelivery(t *Ticket) {
-	now := base.Now()
-	t.deliveries.Note(t.AdmittedAt, now, g.env.Stalls.Before(now))
-}
-
-// reviewIgnored returns what counts in place of a call that was cancelled, or whose query has not
-// run. It takes the lock.
-func (g *Gate) reviewIgnored(t *Ticket, o outcome.Outcome) outcome.Outcome {
+// reviewUnrun returns what counts in place of a call whose query has not run. It takes the lock.
+func (g *Gate) reviewUnrun(t *Ticket, o outcome.Outcome) outcome.Outcome {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	now := base.Now()
-	if o.IsUnrun {
-		if t.IsProbe() || g.view.rejection.Down {
-			if g.unrunProbes++; g.unrunProbes >= maxUnrunProbes {
-				return outcome.Outcome{Kind: outcome.Succeeded}
-			}
+	if t.IsProbe() || g.view.rejection.Down {
+		if g.unrunProbes++; g.unrunProbes >= maxUnrunProbes {
+			return outcome.Outcome{Kind: outcome.Succeeded}
 		}
-		return o
 	}
-	sawSuccess := g.allSuccesses.Load()-g.allClientErrors.Load() > t.successes-min(t.clientErrors, t.successes)
-	isClosed := g.env.Alone.Load() && !g.env.Settings.Standalone
-	isExcused := t.isBlamed(now) || t.deliveries.WereStalled(now, g.env.Stalls.Before(now))
-	if sawSuccess || isClosed || isExcused || !g.hangs.Counts(t.AdmittedAt, t.deliveries, now) {
-		return o
-	}
-	return outcome.Abandoned(now.Since(t.AdmittedAt))
+	return o
 }
 
 // hasLostTime reports whether the wait and the stalls can be why the call has timed out.
@@ -123,6 +99,7 @@ func (t *Ticket) hasLostTime(now base.Instant, stalled time.Duration) bool {
 // start completes the ticket of an admitted call, and times it if the policy counts slow calls.
 func (g *Gate) start(ctx context.Context, t *Ticket, granted *grant, outer *outerCall, timeout time.Duration) {
 	t.grant = granted
+	g.unanswered.Admitted.Add(1)
 	if g.takeSlot(ctx, t, outer, timeout); t.outer != nil {
 		t.outer.hasGoroutine = t.outer.isProbe || (g.view.shedding != nil && g.breaker == nil)
 	}

@@ -124,6 +124,12 @@ type ReportItem struct {
 	Facts        []FailureFacts `json:"facts,omitempty"`
 	ClientErrors map[int]uint64 `json:"client_errors,omitempty"`
 	Offline      *OfflineAges   `json:"offline,omitempty"`
+	Unanswered   *Unanswered    `json:"unanswered,omitempty"`
+}
+
+type Unanswered struct {
+	Running   uint64 `json:"running"`
+	Cancelled uint64 `json:"cancelled"`
 }
 
 type OfflineAges struct {

@@ -21,7 +21,7 @@ type Classifier struct {
 	IsSuccessful, IsExcluded func(error) bool
 	Class, Reason            Choice
 	// A call that its caller cancels after DropLimit is a timeout. Below 0, no call is. With 0,
-	// the gate's HangRule decides.
+	// cancellations only throttle the process.
 	DropLimit time.Duration
 }
 
@@ -36,8 +36,6 @@ type EndedCall struct {
 	SawSuccess bool
 	// ReportsLoad says that the view has report.load.
 	ReportsLoad bool
-	// IsAdaptive says that the offline breaker needs the facts, also without a cluster.
-	IsAdaptive bool
 	// Response is the response of a brama.Transport for which the error stands, or nil.
 	Response *http.Response
 }
@@ -53,7 +51,7 @@ func (c *Classifier) Classify(ctx context.Context, err error, call EndedCall) Ou
 			o.Cancelled = true
 			return o
 		}
-		return Outcome{Kind: Ignored, Cancelled: true, MayHaveHung: c.DropLimit == 0}
+		return Outcome{Kind: Ignored, Cancelled: true, IsAbandoned: c.DropLimit == 0}
 	case found.rejection:
 		return Outcome{Kind: Ignored, RejectedInside: found.rejectedBy == c.Circuit}
 	case c.IsExcluded != nil && c.IsExcluded(err):
@@ -63,7 +61,6 @@ func (c *Classifier) Classify(ctx context.Context, err error, call EndedCall) Ou
 	case (found.mistake || (found.poolTimeout && call.SawSuccess)) && found.class == "" && found.response == 0:
 		return Outcome{Kind: Ignored}
 	}
-	found.needsFacts = call.IsAdaptive
 	return Outcome{Kind: Failed, Failure: c.describe(ctx, err, &found, call.ReportsLoad)}
 }
 
@@ -83,9 +80,7 @@ func (c *Classifier) describe(ctx context.Context, err error, found *findings, r
 	}
 	if f.Class == "" {
 		f.Class, f.TypeClass = found.derivedClass(ctx)
-		if !c.Settings.Standalone || found.needsFacts {
-			f.Facts = factsOf(err, found, f.Class, reportsLoad)
-		}
+		f.Facts = factsOf(err, found, f.Class, reportsLoad)
 	}
 	if f.Class != "" {
 		f.Class = base.Cut(f.Class, MaxClassBytes)

@@ -123,12 +123,14 @@ func TestTheSharedWrongRequestsSendOnlyTheirCodes(t *testing.T) {
 	must(t, err)
 	var shared struct {
 		SQLStates              []string
+		RevokedKeys            []string `json:"revoked_keys"`
 		Others                 []string `json:"other_sqlstates"`
 		MySQL, SQLite, MongoDB []int
 		SQLServer              []int `json:"sql_server"`
 	}
 	must(t, json.Unmarshal(file, &shared))
 	equal(t, fmt.Sprint(wrongStates, otherStates), fmt.Sprint(shared.SQLStates, shared.Others))
+	equal(t, fmt.Sprint(revokedKeys), fmt.Sprint(shared.RevokedKeys))
 	for _, state := range shared.SQLStates {
 		state = (state + "P02")[:sqlstateLength]
 		equal(t, reasonText(postgres("ERROR", state)), "pgError: SQLSTATE "+state)
@@ -195,9 +197,7 @@ func TestAReasonHasNoValueIfTheFailureHasNoFacts(t *testing.T) {
 	own := Choice{OfClient: func(error) string { return "own" }}
 	calls := 0
 	err := wrapperWithField{value, writeException{value, []writeError{{text: value, Code: 11000}}}, &calls}
-	for _, c := range []Classifier{{Class: own}, {Settings: &base.Settings{Standalone: true}}} {
-		equal(t, failureOf(c, err).Reason, "outcome.writeError: error 11000")
-	}
+	equal(t, failureOf(Classifier{Class: own}, err).Reason, "outcome.writeError: error 11000")
 	equal(t, failureOf(Classifier{}, errors.Join(err, os.ErrDeadlineExceeded)).Reason, "outcome.writeError: error 11000")
 	equal(t, calls, 0)
 	equal(t, failureOf(Classifier{Reason: own}, err).Reason, "own")

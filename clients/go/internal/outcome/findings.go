@@ -54,7 +54,6 @@ type findings struct {
 	hasBody bool
 	// The response that a Transport counts as a failure.
 	ofTransport *http.Response
-	needsFacts  bool
 	// The search for the facts has run, and has found these refusals and the chain for the reason.
 	isSearched bool
 	refusals   refusals
@@ -72,7 +71,11 @@ var mistakes = []string{
 	"net/http: invalid header field", "net/http: invalid trailer field", "net/http: invalid method",
 	"net/http: can't write control character", "http: invalid Host header", "http: no Host in request URL",
 	"http: nil Request.", "http: Request.", "http: ContentLength=", "unsupported protocol scheme",
-	"http2: request body larger than specified", "http2: invalid Host header",
+	// HTTP/2 refuses to encode these requests.
+	"http2: request body larger than specified", "request header list larger than peer's", "invalid Host header",
+	"invalid :protocol header", "invalid request :path", "invalid HTTP header ", "invalid HTTP trailer ",
+	"invalid Upgrade request header", "invalid Transfer-Encoding request header", "invalid Connection request header",
+	"invalid Trailer key", "Request.URL is nil",
 	"redis: connection pool exhausted", "redigo: connection pool exhausted", "rate: Wait(n=", "bulkhead full",
 	"circuit breaker is open", "circuit breaker open", "hystrix: circuit open", "hystrix: max concurrency",
 	"rpc error: code = Internal desc = header key ",
@@ -230,6 +233,7 @@ func (f *findings) visitForeign(err error) {
 			f.response, f.responseType = status, exportedName(err)
 		}
 		f.hasBody = f.hasBody || !wrapsNetworkError(err)
+		f.rejection = f.rejection || (status == http.StatusServiceUnavailable && IsRejectionByProxy(responseIn(err)))
 	}
 	switch wrapper := err.(type) {
 	case interface{ Unwrap() error }:

@@ -29,9 +29,10 @@ type Outcome struct {
 	WasSlow bool
 	// The caller has cancelled the call, or its error is a rejection by its own circuit.
 	Cancelled, RejectedInside bool
-	// The call is ignored, unless its gate finds that it has hung, or that it must count although
-	// its query has not run.
-	MayHaveHung, IsUnrun bool
+	// The caller has given up on the call, and no drop limit judges that.
+	IsAbandoned bool
+	// The call is ignored, unless its gate finds that it must count although its query has not run.
+	IsUnrun bool
 	// How long a failure with facts has run. It is 0 without report.load.
 	DurationMs uint32
 }

@@ -7,6 +7,23 @@ import (
 	"strings"
 )
 
+// IsRejectionByProxy reports whether `brama proxy` has answered in place of the dependency.
+func IsRejectionByProxy(response *http.Response) bool {
+	return response != nil && response.StatusCode == http.StatusServiceUnavailable && response.Header.Get("Brama-Rejected") != ""
+}
+
+// responseIn is the response from which statusField has read the status of an error, or nil.
+func responseIn(err error) (response *http.Response) {
+	value := reflect.Indirect(reflect.ValueOf(err))
+	if known, _ := statusPaths.Load(value.Type()); known != nil && len(known.([]int)) > 1 {
+		path := known.([]int)
+		if field, err := value.FieldByIndexErr(path[:len(path)-1]); err == nil && field.CanInterface() {
+			response, _ = reflect.TypeAssert[*http.Response](field)
+		}
+	}
+	return response
+}
+
 // responseReaderOf returns nil unless t, a pointer to a struct, is the response of an HTTP library.
 // The reader runs no code of the program, and returns nil for a value without a response.
 func responseReaderOf(t reflect.Type) func(result any) *http.Response {

@@ -3,21 +3,30 @@ package outcome
 import (
 	"slices"
 	"strconv"
+	"strings"
 )
 
-// This file knows wrong requests, for reasons and for the offline breaker. Otherwise the cluster
-// decides what a failure means. The lists for databases copy tests/conformance/wrong-requests.json.
+// This file knows wrong requests, for reasons, holds and the offline breaker. Otherwise the cluster
+// decides what a failure means. The lists copy tests/conformance/wrong-requests.json.
 
 var wrongRPCCodes = []string{"ABORTED", "ALREADY_EXISTS", "FAILED_PRECONDITION", "INVALID_ARGUMENT", "NOT_FOUND", "OUT_OF_RANGE"}
 
+// The codes with which providers refuse the key of a service, without case and underscores.
+var revokedKeys = []string{
+	"accessdeniedexception", "apikeyexpired", "apikeyinvalid", "authenticationerror", "expiredtoken",
+	"expiredtokenexception", "invalidapikey", "invalidclient", "invalidsignatureexception", "invalidtoken",
+	"keyinvalid", "unrecognizedclientexception",
+}
+
 // IsWrongRequest reports whether the dependency has answered, and has refused only this request.
-func (f *Failure) IsWrongRequest() bool {
+// A failure without facts is one that the program has stated. Only the adaptive policy reads its class.
+func (f *Failure) IsWrongRequest(isAdaptive bool) bool {
 	switch {
 	case f.RetryAfter > 0:
 		return false
 	case f.Facts == nil:
-		// Facts that only repeat the class are left out.
-		return slices.Contains(wrongRPCCodes, f.Class) || (len(f.Class) == 3 && isWrongStatus(numberOfClass(f.Class)))
+		return isAdaptive && f.Class != "401" && f.Class != "403" &&
+			(slices.Contains(wrongRPCCodes, f.Class) || (len(f.Class) == 3 && isWrongStatus(numberOfClass(f.Class))))
 	case f.Facts.members != nil:
 		return !slices.ContainsFunc(f.Facts.members, func(member chainFacts) bool { return !member.isWrongRequest() })
 	}
@@ -30,14 +39,18 @@ func numberOfClass(class string) int {
 }
 
 func isWrongStatus(status int) bool {
-	return status >= 400 && status < 500 && !slices.Contains([]int{401, 403, 408, 429}, status)
+	return status >= 400 && status < 500 && status != 408 && status != 429
+}
+
+func isRevokedKey(code string) bool {
+	return code != "" && slices.Contains(revokedKeys, strings.ToLower(strings.ReplaceAll(code, "_", "")))
 }
 
 func (f chainFacts) isWrongRequest() bool {
 	if f.timeout || f.network || f.fatal || f.retry.isStated {
 		return false
 	} else if f.status != 0 {
-		return isWrongStatus(f.status)
+		return isWrongStatus(f.status) && !slices.ContainsFunc(f.codes[:], isRevokedKey)
 	}
 	return isWrongState(f.sqlstate) || wrongNumbersOf(f.types).has(f.number) ||
 		slices.ContainsFunc(f.codes[:], func(code string) bool { return slices.Contains(wrongRPCCodes, code) }) ||
