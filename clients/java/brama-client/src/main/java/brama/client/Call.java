@@ -28,7 +28,10 @@ public non-sealed interface Call extends Admission, AutoCloseable {
     return succeed();
   }
 
-  /** Ends the call as a failure, with the reason and the class of {@code error}. */
+  /**
+   * Ends the call as a failure, with the reason and the class of {@code error}. Unlike {@link
+   * #endWith}, it also counts a wrong request, such as a 404, unless the policy is adaptive.
+   */
   Outcome fail(Throwable error);
 
   /**
@@ -63,7 +66,7 @@ public non-sealed interface Call extends Admission, AutoCloseable {
   /** Ends a call that says nothing about the dependency. */
   Outcome ignore();
 
-  /** Ends a call that its caller has given up: ignored, or a timeout if it has hung. */
+  /** Ends a call that its caller has given up: see {@link FailureOptions#dropLimit}. */
   Outcome cancel();
 
   /** Ends the call without counting it, for {@link Circuit#pastCall}. A probe is ignored. */

@@ -39,7 +39,7 @@ public abstract sealed class FailureOptions<B> permits ClientBuilder, CircuitBui
 
   /**
    * Makes a call that is cancelled or interrupted after this time a timeout, and ignores an earlier
-   * one. By default, the client tells a hang by the durations of the circuit's successes.
+   * one. By default, all are ignored, and five in a row after the same wait throttle this process.
    */
   public B dropLimit(Duration limit) {
     dropLimit = Checks.positive("dropLimit", limit);

@@ -41,7 +41,8 @@ public final class RejectedException extends RuntimeException {
 
   /**
    * Returns what has stopped the call: {@code open}, {@code half_open}, {@code forced}, {@code
-   * suspended}, {@code shedding}, {@code ramp}, {@code hold} or {@code offline}.
+   * suspended}, {@code shedding}, {@code ramp}, {@code hold}, {@code offline} or {@code
+   * unanswered}.
    */
   public String rejectionCause() {
     return Json.nameOf(rejectionCause == null ? state : rejectionCause);

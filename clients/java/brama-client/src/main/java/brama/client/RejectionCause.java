@@ -12,5 +12,6 @@ enum RejectionCause {
   RAMP,
   HOLD,
   OFFLINE,
-  SHEDDING
+  SHEDDING,
+  UNANSWERED
 }

@@ -157,7 +157,7 @@ final class FactsTest {
     var circuit =
         unstarted.guardOf(gate, new Handle(unstarted.classifier(options.rules()), unstarted), null);
     gate.onView(view, true, -Clock.SECOND);
-    Stream.of(errors).forEach(error -> circuit.pastCall(Duration.ofMillis(7)).fail(error));
+    Stream.of(errors).forEach(error -> circuit.pastCall(Duration.ofMillis(7)).endWith(error));
     return gate;
   }
 

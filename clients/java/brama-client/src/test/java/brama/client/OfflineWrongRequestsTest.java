@@ -14,7 +14,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.extension.ExtendWith;
 
-/** What the offline breaker of an adaptive circuit counts. */
+/** What the offline breaker counts. */
 @Timeout(120)
 @ExtendWith(BramaExtension.class)
 final class OfflineWrongRequestsTest {
@@ -22,6 +22,7 @@ final class OfflineWrongRequestsTest {
   private static final List<Throwable> WRONG =
       List.of(
           new Refusal(404, ""),
+          new Refusal(401, ""),
           new Refusal(402, "card_declined"),
           new Refusal(0, "INVALID_ARGUMENT"),
           new Exception(new SQLException("", "23505")),
@@ -38,10 +39,14 @@ final class OfflineWrongRequestsTest {
   }
 
   @Test
-  void wrongRequestsOpenOnlyTheBuiltInPolicy(BramaClient client) {
+  void wrongRequestsOpenItOnlyAsStatedFailures(BramaClient client) {
     for (Throwable error : WRONG) {
       assertEquals(State.CLOSED, stateAfterFive(client, ADAPTIVE, error));
-      assertEquals(State.OPEN, stateAfterFive(client, Policy.empty(), error));
+      assertEquals(State.CLOSED, stateAfterFive(client, Policy.empty(), error));
+      Circuit stated =
+          client.circuitBuilder("c" + circuits++).policy(Policy.empty().maxAttempts(1)).build();
+      stated.acquire().fail(error);
+      assertEquals(State.OPEN, stated.snapshot().state());
     }
   }
 
@@ -49,7 +54,7 @@ final class OfflineWrongRequestsTest {
   void otherFailuresAndRulesOpenIt(BramaClient client) {
     List.of(
             new Refusal(503, ""),
-            new Refusal(401, ""),
+            new Refusal(401, "invalid_api_key"),
             new Refusal(429, ""),
             new Refusal(400, "").with("Retry-After", "1"),
             new Refusal(404, new ConnectException()),

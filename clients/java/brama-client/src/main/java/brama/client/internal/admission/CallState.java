@@ -52,6 +52,9 @@ public abstract class CallState {
 
   public boolean cancelled;
 
+  /** Whether its caller has given up on the call, and no drop limit judges that. */
+  boolean abandoned;
+
   /** The place in {@link RunningCalls}. An int would enlarge each ticket. */
   short cell = NO_CELL;
 

@@ -89,7 +89,20 @@ public final class Decide {
       return rejectExcess(gate, caller, view, now);
     }
 
-    // 9. Admit.
+    // 9. Throttle, and 10. Admit.
+    return admitUnlessThrottled(gate, caller, now);
+  }
+
+  /** An inner call passes with its outer call. */
+  private static Admission admitUnlessThrottled(Gate gate, Caller caller, long now) {
+    if (gate.throttles(now) && (caller.outer == null || !caller.outer.sharesSlot())) {
+      Throttle throttle = gate.unanswered.throttle;
+      if (now < throttle.nextAt()) {
+        return reject(
+            gate, caller, RejectionKind.UNANSWERED, State.CLOSED, null, throttle.nextAt(), now);
+      }
+      throttle.admittedAt = now;
+    }
     return start(gate, caller, gate.origin(), now);
   }
 
@@ -213,7 +226,7 @@ public final class Decide {
           now + GateState.RETRY_OFFLINE,
           now);
     } else if (choice == OfflineChoice.ALLOW || breaker.state == State.CLOSED) {
-      return start(gate, caller, gate.origin(), now);
+      return admitUnlessThrottled(gate, caller, now);
     } else if (breaker.state == State.OPEN) {
       return reject(gate, caller, State.OPEN, breaker.reason, breaker.retryAt, now);
     } else if (breaker.probe != null) {
@@ -267,7 +280,18 @@ public final class Decide {
 
   private static Rejection reject(
       Gate gate, Caller caller, State state, @Nullable String reason, long retryAt, long now) {
-    caller.cause = cause(gate, state);
+    return reject(gate, caller, cause(gate, state), state, reason, retryAt, now);
+  }
+
+  private static Rejection reject(
+      Gate gate,
+      Caller caller,
+      RejectionKind cause,
+      State state,
+      @Nullable String reason,
+      long retryAt,
+      long now) {
+    caller.cause = cause;
     caller.explanation = caller.cause.explain(gate.view);
     gate.context.rejections.note(gate.rejections, caller.cause, caller.explanation, now);
     gate.recorder.countRejection();
@@ -275,6 +299,7 @@ public final class Decide {
     // The own breaker learns only of the calls that were rejected because of failures.
     if (caller.cause != RejectionKind.FORCED
         && caller.cause != RejectionKind.RAMP
+        && caller.cause != RejectionKind.UNANSWERED
         && caller.cause != RejectionKind.SHEDDING) {
       gate.own.add(1, false, gate.view.offline, now);
     }

@@ -45,7 +45,6 @@ public final class Gate extends GateState {
   public final Registration registration = new Registration(this, this::setView);
   public final HeardMode heard = new HeardMode(this, this::setView);
   public final Readiness readiness = new Readiness(this, lane, probes, registration, heard);
-  final AbandonedCalls abandoned = new AbandonedCalls(context.stalls);
   final Advice advice = new Advice();
   final Backlog backlog = new Backlog();
 
@@ -316,7 +315,7 @@ public final class Gate extends GateState {
                 && !view.limited
                 && view.admittedShare(now) >= 1;
     Lane.Open open = lane.open;
-    if (healthy) {
+    if (healthy && !throttles(now)) {
       // While calls fail in a row, their count changes, so the lane keeps no snapshot.
       long until = source == null ? NEVER : source.freshUntil();
       double share = recorder.lockedShare();

@@ -33,6 +33,11 @@ public abstract class GateState {
   /** Rejects nothing, and only times the probes of the offline breaker. */
   final OwnBreaker own = new OwnBreaker();
 
+  final Unanswered unanswered = new Unanswered();
+
+  /** When a call last succeeded in this process, at least roughly. */
+  volatile long succeededAt = -NEVER;
+
   /** The part of the client that fetches this circuit's views. Null without a cluster. */
   public volatile @Nullable ViewSource feed;
 
@@ -109,8 +114,17 @@ public abstract class GateState {
     return report.load() || view.declaresAdaptive;
   }
 
+  /** Returns whether the throttle decides about the calls. */
+  boolean throttles(long now) {
+    return unanswered.throttle.isOn()
+        && context.settings.onUnreachable != OfflineChoice.ALLOW
+        && now >= view.modeUntil;
+  }
+
   boolean admitsAll(long now) {
-    if (breaker != null) {
+    if (throttles(now)) {
+      return false;
+    } else if (breaker != null) {
       OfflineChoice choice = offlineChoice();
       return choice == OfflineChoice.ALLOW
           || (choice == OfflineChoice.LOCAL && breaker.state == State.CLOSED);

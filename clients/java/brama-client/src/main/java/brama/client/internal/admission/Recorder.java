@@ -114,6 +114,7 @@ public final class Recorder {
       long time = Math.max(Math.min(gate.context.stalls.tickedAt, Clock.read()), recoveredAt);
       outcomes.expire(oldBefore(time));
       offlineCalls.addSuccesses(count);
+      gate.unanswered.onAnswers(count);
       countResult(new Calls(lane.origin, "", false, count, 0), null, 1, time);
     }
   }
@@ -151,6 +152,11 @@ public final class Recorder {
       @Nullable Cause failure,
       double draw,
       long now) {
+    if (outcome == Outcome.IGNORED) {
+      gate.unanswered.onIgnored(ticket, now);
+    } else {
+      gate.unanswered.onAnswers(1);
+    }
     if (ticket.probe) {
       // If the end is reported, siblings wait for the answer too.
       probes.onEnd(ticket, outcome, !ticket.permit.isEmpty() && !countedSlow, now);
@@ -225,6 +231,9 @@ public final class Recorder {
     Json state = gate.report.load() ? load.state(share, now) : null;
     items.forEach(taken -> taken.item().put("load", state));
     offlineCalls.addTo(items);
+    if (regular) {
+      gate.unanswered.addTo(items, now);
+    }
     return items;
   }
 
@@ -267,12 +276,10 @@ public final class Recorder {
         || (lost >= LEAST_LOST_TIME && lost > whole / 2);
   }
 
-  /** Returns whether the failure is a wrong request that the offline breaker does not count. */
+  /** Returns whether the failure is a wrong request for which no user has a rule. */
   private boolean isExcused(Cause failure) {
-    return gate.breaker != null
-        && gate.isAdaptive()
-        && !gate.view.hasStatedRule(failure.errorClass())
-        && failure.isWrongRequest();
+    return failure.isWrongRequest(gate.isAdaptive())
+        && !gate.view.hasStatedRule(failure.errorClass());
   }
 
   private void countSlow(CallState ticket, long now) {
@@ -412,7 +419,12 @@ public final class Recorder {
         && generation > 0
         && generation == gate.view.generation) {
       Item period = outcomes.period;
-      period.add(kind, calls.count, null, calls.wasSlow);
+      // For a rate, a wrong request is a good call.
+      period.add(
+          failure != null && isExcused(failure) ? Kind.SUCCESSES : kind,
+          calls.count,
+          null,
+          calls.wasSlow);
       period.began = Math.min(period.began, now);
       if (period.summary.calls() >= report.everyCalls()) {
         hurry(false, true);

@@ -25,6 +25,9 @@ import org.jspecify.annotations.Nullable;
  * "Decide" in docs/internals/mechanisms.md.
  */
 public final class Ticket extends CallState implements Call {
+  /** A call that began so near to the last timed success need not read the clock. */
+  private static final long NEAR = Clock.MILLI / 20;
+
   private final Gate gate;
 
   private final Handle handle;
@@ -33,6 +36,7 @@ public final class Ticket extends CallState implements Call {
     super(origin, began, slow);
     this.gate = gate;
     this.handle = handle;
+    gate.unanswered.admitted.increment();
   }
 
   @Override
@@ -42,7 +46,10 @@ public final class Ticket extends CallState implements Call {
 
   /** A success of another call meanwhile shows that a pool's timeout is this process's trouble. */
   private FailureKind kindOf(Throwable error) {
-    return FailureKind.of(error, gate.abandoned.hasAnswerSince(began));
+    FailureKind kind = FailureKind.of(error, gate.succeededAt > began);
+    return kind == FailureKind.DEPENDENCY && Responses.hasRejectionByProxy(error)
+        ? FailureKind.CALLER
+        : kind;
   }
 
   @Override
@@ -76,7 +83,7 @@ public final class Ticket extends CallState implements Call {
 
   @Override
   public Outcome failWith(Failure failure, Object result) {
-    return end(Outcome.FAILURE, handle.classifier().describe(failure, result));
+    return failAsStated(handle.classifier().describe(failure, result));
   }
 
   @Override
@@ -85,8 +92,11 @@ public final class Ticket extends CallState implements Call {
     // A rejection by its own circuit says nothing about the dependency, so `endWith` ignores it.
     return isRejectedInside(cause)
         ? endWith(cause)
-        : end(
-            Outcome.FAILURE, handle.classifier().describe(cause, FailureKind.of(cause), gate.view));
+        : failAsStated(handle.classifier().describe(cause, FailureKind.of(cause), gate.view));
+  }
+
+  private Outcome failAsStated(Cause failure) {
+    return end(Outcome.FAILURE, failure.stated(gate.isAdaptive()));
   }
 
   @Override
@@ -124,22 +134,9 @@ public final class Ticket extends CallState implements Call {
       gate.probes.widen();
     }
     cancelled = true;
-    Cause failure = failureOfCancellation(Clock.read());
+    abandoned = !handle.classifier().hasDropLimit();
+    Cause failure = handle.classifier().dropped(duration(Clock.read()));
     return end(failure == null ? Outcome.IGNORED : Outcome.FAILURE, failure);
-  }
-
-  private @Nullable Cause failureOfCancellation(long now) {
-    Classifier classifier = handle.classifier();
-    if (classifier.hasDropLimit()) {
-      return classifier.dropped(duration(now));
-    }
-    boolean counts =
-        !sawRejection
-            && gate.abandoned.isLate(this, now)
-            && !gate.context.status.isEnding()
-            && !(probe && gate.get(() -> gate.probes.onCancelled(this, now)))
-            && gate.abandoned.counts(this, now);
-    return counts ? classifier.abandoned(duration(now)) : null;
   }
 
   @Override
@@ -149,6 +146,7 @@ public final class Ticket extends CallState implements Call {
       cancelled = true;
       ignore();
     } else if (becomeEnded() != ENDED) {
+      gate.unanswered.forgotten.increment();
       gate.running.remove(this);
       gate.load.end(this, Outcome.IGNORED, null);
     }
@@ -181,11 +179,15 @@ public final class Ticket extends CallState implements Call {
     Classifier classifier = handle.classifier();
     Cause failure = null;
     if (classifier.judgesResults()) {
-      failure = classifier.failureOf(result);
+      Cause judged = classifier.failureOf(result);
+      failure = judged == null ? null : judged.stated(gate.isAdaptive());
     } else if (kind == Results.QUERY) {
       return isRunning() && gate.get(() -> gate.probes.onQueryNotRun(this)) ? succeed() : ignore();
     } else if (kind.isResponse()) {
       int status = Responses.statusOf(result);
+      if (status == 503 && Responses.isRejectionByProxy(result)) {
+        return ignore();
+      }
       failure = classifier.failureOf(result, status, gate.report.load(), gate.view);
       clientError = (short) (failure == null && status / 100 == 4 ? status : 0);
     }
@@ -250,10 +252,11 @@ public final class Ticket extends CallState implements Call {
     }
     gate.running.remove(this);
     gate.load.end(this, outcome, failure);
-    if (outcome == Outcome.SUCCESS) {
-      gate.abandoned.onSuccess(this);
-    }
     Stalls stalls = gate.context.stalls;
+    if (outcome == Outcome.SUCCESS
+        && (began <= stalls.tickedAt || Math.abs(began - gate.succeededAt) > NEAR)) {
+      gate.succeededAt = Clock.read();
+    }
     // A plain success is counted on the lane, if that is open. All other ends take the lock.
     Lane.Open lane = gate.lane.open;
     // If the node wants no success at once, the constant 1 avoids drawing a number.

@@ -170,7 +170,7 @@ final class Answer {
     }
   }
 
-  private String header(String name) {
+  String header(String name) {
     for (Object holder : holders) {
       Object value = Shapes.lookUp(holder, "header", name);
       value = value != null ? value : Shapes.lookUp(holder, "firstheader", name);

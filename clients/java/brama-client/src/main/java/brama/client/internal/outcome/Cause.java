@@ -37,13 +37,22 @@ public record Cause(
     return with((facts == null ? Facts.NONE : facts).beside(errorClass, took));
   }
 
-  /** Returns whether the dependency has refused the request itself, and so works. */
-  public boolean isWrongRequest() {
+  /** Returns the failure without facts that would overrule the program, which has stated it. */
+  public Cause stated(boolean adaptive) {
+    boolean keepsFacts = facts == null || !isWrongRequest(false) || (adaptive && !facts.isDenial());
+    return keepsFacts ? this : with(null);
+  }
+
+  /**
+   * Returns whether the dependency has refused the request itself, and so works. Only the adaptive
+   * policy reads the class of a failure without facts.
+   */
+  public boolean isWrongRequest(boolean adaptive) {
     if (retryAfter != null || isTimeout) {
       return false;
     }
     return facts == null
-        ? WrongRequests.isWrongClass(errorClass)
+        ? adaptive && WrongRequests.isWrongClass(errorClass)
         : facts.chains().stream().allMatch(WrongRequests::isWrong);
   }
 

@@ -2,7 +2,6 @@ package brama.client.internal.outcome;
 
 import static brama.client.internal.base.Clock.MILLI;
 import static brama.client.internal.base.Clock.NEVER;
-import static brama.client.internal.base.Clock.SECOND;
 import static java.util.Objects.requireNonNull;
 import static java.util.Objects.requireNonNullElse;
 
@@ -13,7 +12,6 @@ import brama.client.internal.base.Log;
 import brama.client.internal.base.Settings;
 import brama.client.internal.base.Throwables;
 import java.time.Duration;
-import java.util.Locale;
 import java.util.Objects;
 import java.util.function.Function;
 import java.util.function.Predicate;
@@ -91,12 +89,6 @@ public final class Classifier {
 
   public boolean hasDropLimit() {
     return dropLimit != NEVER;
-  }
-
-  /** Returns the timeout that a call is whose caller has left after this time. */
-  public Cause abandoned(long duration) {
-    String text = String.format(Locale.ROOT, "abandoned after %.3f s", (double) duration / SECOND);
-    return describe(new Failure(text, Failure.TIMEOUT, null));
   }
 
   /** Returns the failure that a cancellation after this time is, if any. */

@@ -96,11 +96,16 @@ public record Facts(List<Chain> chains, @Nullable Duration duration) {
     if (chains.size() > 1) {
       return new Facts(chains, took);
     } else if (took == null) {
-      return first.saysMoreThan(errorClass) ? this : null;
+      // By its class alone, a wrong request would be a failure that the program has stated.
+      return first.saysMoreThan(errorClass) || WrongRequests.isWrong(first) ? this : null;
     } else if (errorClass.equals(Failure.TIMEOUT)) {
       return new Facts(List.of(first.asTimeout()), took);
     }
     return first.saysMoreThan("") ? new Facts(chains, took) : null;
+  }
+
+  boolean isDenial() {
+    return chains.stream().anyMatch(chain -> chain.status == 401 || chain.status == 403);
   }
 
   /** Returns the status, else the first code, of an answer that nothing outweighs; or "". */

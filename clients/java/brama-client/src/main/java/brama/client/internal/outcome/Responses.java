@@ -1,6 +1,7 @@
 package brama.client.internal.outcome;
 
 import brama.client.Failure;
+import brama.client.internal.base.Throwables;
 import java.lang.reflect.Method;
 import java.net.http.HttpHeaders;
 import java.net.http.HttpResponse;
@@ -80,6 +81,19 @@ public final class Responses {
         (rules.hasStatedRule(errorClass) && !rules.ignores(errorClass))
             || (status == 403 && adaptive && retryAfter(response) != null);
     return counts ? failure(status, null) : null;
+  }
+
+  /** Returns whether {@code brama proxy} has sent this response, or the response in this error. */
+  public static boolean isRejectionByProxy(Object answer) {
+    return Results.of(answer) == Results.HTTP
+        ? ((HttpResponse<?>) answer).headers().firstValue("Brama-Rejected").isPresent()
+        : !new Answer(answer).header("brama-rejected").isEmpty();
+  }
+
+  /** Is {@link #isRejectionByProxy} for an error and its causes. */
+  public static boolean hasRejectionByProxy(Throwable error) {
+    return HttpErrors.statusOf(error) == 503
+        && Throwables.find(error, Responses::isRejectionByProxy) != null;
   }
 
   private static @Nullable Duration retryAfter(Object result) {

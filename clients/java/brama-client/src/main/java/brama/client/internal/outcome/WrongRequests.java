@@ -6,6 +6,7 @@ import brama.client.internal.base.Throwables;
 import brama.client.internal.outcome.Facts.Chain;
 import java.util.Collections;
 import java.util.List;
+import java.util.Locale;
 import java.util.Set;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
@@ -69,10 +70,23 @@ final class WrongRequests {
           "org.springframework.jdbc.CannotGetJdbcConnectionException",
           "org.springframework.transaction.CannotCreateTransactionException");
 
-  /** A revoked key, a slow server or throttling can cause these for each request. */
-  private static final Set<Integer> OTHER_STATUSES = Set.of(401, 403, 408, 429);
+  /** The codes with which providers refuse the key of a service, without case and underscores. */
+  static final Set<String> REVOKED_KEYS =
+      Set.of(
+          "accessdeniedexception",
+          "apikeyexpired",
+          "apikeyinvalid",
+          "authenticationerror",
+          "expiredtoken",
+          "expiredtokenexception",
+          "invalidapikey",
+          "invalidclient",
+          "invalidsignatureexception",
+          "invalidtoken",
+          "keyinvalid",
+          "unrecognizedclientexception");
 
-  private static final Pattern CLIENT_ERROR = Pattern.compile("4[0-9][0-9]");
+  private static final Pattern CLIENT_ERROR = Pattern.compile("(?!40[13])4[0-9][0-9]");
   private static final Set<String> GRPC_CODES =
       Set.of(
           "ABORTED",
@@ -84,12 +98,15 @@ final class WrongRequests {
 
   private WrongRequests() {}
 
-  /** Judges facts for the offline breaker: "Offline" in protocol.md. */
+  /** Judges facts for holds and the offline breaker: "Offline" in protocol.md. */
   static boolean isWrong(Chain chain) {
     if (chain.timeout() || chain.network() || chain.retryAfter() != null) {
       return false;
     } else if (chain.status() != 0) {
-      return isWrongStatus(chain.status());
+      return isWrongStatus(chain.status())
+          && chain.codes().stream()
+              .map(code -> code.replace("_", "").toLowerCase(Locale.ROOT))
+              .noneMatch(REVOKED_KEYS::contains);
     }
     return (!chain.codes().isEmpty() && GRPC_CODES.contains(chain.codes().get(0))) || quotes(chain);
   }
@@ -102,7 +119,7 @@ final class WrongRequests {
   }
 
   private static boolean isWrongStatus(int status) {
-    return status / 100 == 4 && !OTHER_STATUSES.contains(status);
+    return status / 100 == 4 && status != 408 && status != 429;
   }
 
   /** Returns whether the error or a cause can be that of a database, by their types alone. */

@@ -10,6 +10,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 
@@ -30,6 +31,11 @@ final class WrongRequestsTest {
 
   private static String textOf(Chain... chains) {
     return WrongRequests.textOf(new Exception(), new Facts(List.of(chains), null));
+  }
+
+  @Test
+  void theCodesOfRevokedKeysAreTheListedOnes() throws IOException {
+    assertEquals(Set.copyOf(table().list("revoked_keys")), WrongRequests.REVOKED_KEYS);
   }
 
   @Test

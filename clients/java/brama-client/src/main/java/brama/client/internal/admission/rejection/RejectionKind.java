@@ -11,7 +11,10 @@ public enum RejectionKind {
   RAMP("the circuit has just closed, and allows only a part of the calls"),
   HOLD("the calls of this client have failed, and the cluster has not answered yet"),
   OFFLINE("this client decides without the cluster"),
-  SHEDDING("the cluster admits only a part of the calls");
+  SHEDDING("the cluster admits only a part of the calls"),
+  UNANSWERED(
+      "the last calls of this client were cancelled after the same wait, without an answer; "
+          + "if they are long polls, exempt the circuit with `brama mode NAME forced_closed`");
 
   private final String explanation;
 
