@@ -80,7 +80,8 @@ defmodule Brama.DatabasesTest do
   test "a rejected caller gets a returned term, but not the message of a raised refusal" do
     error = %DriverError{postgres: %{pg_code: "22P02"}, message: @value}
     text = "Brama.DatabasesTest.DriverError: SQLSTATE 22P02"
-    for id <- ~w(returned raised), do: Brama.register("refusal-#{id}", max_attempts: 1)
+    policy = %{classes: %{rules: %{inspect(DriverError) => %{max_attempts: 1}}}}
+    for id <- ~w(returned raised), do: Brama.register("refusal-#{id}", policy: policy)
     Brama.call("refusal-returned", fn -> {:error, error} end)
     catch_error(Brama.call("refusal-raised", fn -> raise error end))
 

@@ -56,55 +56,57 @@ defmodule Brama.DefaultsTest do
   end
 
   for adaptive <- [false, true] do
-    test "a hang under an outer timeout opens the circuit, with adaptive: #{adaptive}" do
-      Brama.register("bank", adaptive: unquote(adaptive), max_attempts: 2)
-      Brama.call("bank", fn -> :ok end)
-      eventually(fn -> cancel(hang("bank"), 400) == :ok and state("bank") == :open end)
-      assert {:ok, %{state: :open, reason: "abandoned after " <> _}} = Brama.status("bank")
-    end
-
-    test "callers can leave, with adaptive: #{adaptive}" do
-      for name <- ~w(new hedged long quick limited),
-          do: Brama.register(name, adaptive: unquote(adaptive), max_attempts: 1)
-
-      Brama.register("group", adaptive: unquote(adaptive), max_attempts: 2)
-      Brama.call("long", fn -> Process.sleep(2_000) end)
-      for name <- ~w(hedged quick limited group), do: Brama.call(name, fn -> :ok end)
-      cancel(hang("quick"), 0)
-
-      tasks =
-        Enum.flat_map(~w(new hedged long), &hang/1) ++ hang("limited", drop_limit: :infinity)
-
-      tasks = tasks ++ Enum.flat_map(1..20, fn _ -> hang("group") end)
-      Process.sleep(5)
-      Brama.call("hedged", fn -> :ok end)
-      cancel(tasks, 400)
-      assert Enum.uniq(Enum.map(~w(new hedged long quick limited group), &state/1)) == [:closed]
+    test "a hang under an outer timeout is throttled, with adaptive: #{adaptive}" do
+      Brama.register("bank", adaptive: unquote(adaptive), max_attempts: 1)
+      eventually(fn -> cancel(hang("bank"), 600) == :ok and circuit("bank").gate.throttled end)
+      [only] = hang("bank")
+      assert {:error, %{state: :closed, cause: :unanswered}} = Brama.call("bank", &flunk/0)
+      cancel([only], 0)
+      eventually(fn -> Brama.call("bank", fn -> :ok end) == :ok end)
+      refute circuit("bank").gate.throttled
     end
   end
 
-  test "a limit that repeats counts after a slow success" do
+  test "calls that are cancelled together, or after scattered waits, are only ignored" do
     Brama.register("bank", max_attempts: 1)
-    Brama.call("bank", fn -> Process.sleep(2_000) end)
-    cancel(hang("bank"), 2_500)
+    cancel(Enum.flat_map(1..10, fn _ -> hang("bank") end), 300)
+    for task <- Enum.flat_map(1..5, fn _ -> hang("bank") end), do: cancel([task], 300)
+    assert {:ok, %{failure_count: 0}} = Brama.status("bank")
+    refute circuit("bank").gate.throttled
+  end
+
+  test "a rejection by the proxy is ignored" do
+    response = %{__struct__: Req.Response, status: 503, headers: %{"brama-rejected" => ["open"]}}
+
+    for result <- [{:ok, response}, {:error, response}],
+        do: Brama.call("bank", fn -> result end, max_attempts: 1)
+
     assert state("bank") == :closed
-    eventually(fn -> cancel(hang("bank"), 2_500) == :ok and state("bank") == :open end)
   end
 
-  test "calls that are cancelled one by one count once" do
-    Brama.call("bank", fn -> :ok end)
-    tasks = Enum.flat_map(1..5, fn _ -> hang("bank") end)
-    Process.sleep(500)
-    for task <- tasks, do: cancel([task], 100)
-    assert {:ok, %{failure_count: 1}} = Brama.status("bank")
-  end
-
-  test "the offline breaker of an adaptive circuit counts no wrong request" do
+  test "the offline breaker counts no wrong request, unless the program states a failure" do
     duplicate = %{__struct__: MyXQL.Error, __exception__: true, mysql: %{code: 1062}}
     missing = %{__struct__: GRPC.RPCError, status: 5}
-    wrong = [{:http, 404}, %{status: 402}, duplicate, missing, [{:http, 404}, duplicate]]
+
+    wrong = [
+      {:http, 404},
+      {:http, 401},
+      %{status: 402},
+      duplicate,
+      missing,
+      [{:http, 404}, duplicate]
+    ]
+
     throttled = %{status: 400, headers: [{"retry-after", "1"}]}
-    faults = [:closed, {:http, 401}, {:http, 503}, throttled, [{:http, 404}, {:error, :closed}]]
+
+    faults = [
+      :closed,
+      %{status: 401, code: "invalid_api_key"},
+      {:http, 503},
+      throttled,
+      [{:http, 404}, {:error, :closed}]
+    ]
+
     rule = [policy: %{classes: %{rules: %{"4xx" => %{max_attempts: 1}}}}]
 
     state_after = fn error, opts ->
@@ -117,7 +119,9 @@ defmodule Brama.DefaultsTest do
     end
 
     for error <- wrong, do: assert(state_after.(error, adaptive: true) == :closed)
-    for error <- wrong, do: assert(state_after.(error, []) == :open)
+    for error <- wrong, do: assert(state_after.(error, []) == :closed)
+    stated = [error_handler: fn {:error, error} -> {:failure, error} end]
+    for error <- wrong, do: assert(state_after.(error, stated) == :open)
     for error <- faults, do: assert(state_after.(error, adaptive: true) == :open)
     assert state_after.(%{status: 404}, [adaptive: true] ++ rule) == :open
 
@@ -164,7 +168,9 @@ defmodule Brama.DefaultsTest do
 
     Brama.call(id, fn ->
       assert Brama.flush(30_000) == :ok
-      %{pid: pid} = Gate.lookup({nil, id})
+      %{pid: pid} = gate = Gate.lookup({nil, id})
+      # A running call keeps its circuit, except in the moment before the gate counts it.
+      Gate.end_call(gate)
       monitor = Process.monitor(pid)
       send(pid, {:forget, circuit(id).active_at})
       assert_receive {:DOWN, ^monitor, :process, _, :normal}

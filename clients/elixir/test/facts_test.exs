@@ -190,7 +190,7 @@ defmodule Brama.FactsTest do
           %{status: 503, headers: [], body: %{"error" => "try later"}},
           %{reason: :timeout},
           %{reason: :econnrefused},
-          exception(GRPC.RPCError, status: 5)
+          exception(GRPC.RPCError, status: 14)
         ],
         do: assert(facts(error) == nil)
   end
@@ -244,14 +244,14 @@ defmodule Brama.FactsTest do
   test "quick failures of one class keep their own facts", %{id: id} do
     Brama.register(id, max_attempts: 2_000)
     :sys.suspend(Brama.Cluster.Reporter)
-    for _ <- 1..100, status <- [404, 404, 503], do: Brama.failure(id, reason: {:http, status})
+    for _ <- 1..100, status <- [502, 502, 503], do: Brama.failure(id, reason: {:http, status})
     part = GenServer.call(Brama.ConnectionManager.whereis({nil, id}), {:take, true}, :infinity)
     :sys.resume(Brama.Cluster.Reporter)
 
     statuses =
       for {_, item} <- part.items, entry <- item.facts, _ <- 1..entry.failures, do: entry.status
 
-    assert Enum.frequencies(statuses) == %{404 => 200, 503 => 100}
+    assert Enum.frequencies(statuses) == %{502 => 200, 503 => 100}
   end
 
   test "the node learns the meaning on each path", %{id: id} do

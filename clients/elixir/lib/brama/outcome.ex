@@ -36,7 +36,8 @@ defmodule Brama.Outcome do
   # the message with which a database has refused a value.
   #
   # `client_error` is the 4xx of a success. `unrun` marks a query that has not run, and `wrong` a
-  # wrong request.
+  # wrong request. The program itself has given the verdict of an `explicit` one. A cancelled call
+  # that no drop limit judges has `abandoned_since`, the time of its admission.
   #
   # `names`, `rejected_by` and `pool_timeout` come from `Brama.Outcome.Failure`, and `facts` from
   # `Brama.Outcome.Facts`. `class_facts` only repeat the class, so a report has them only together
@@ -46,6 +47,8 @@ defmodule Brama.Outcome do
                 client_error: nil,
                 unrun: false,
                 wrong: false,
+                explicit: false,
+                abandoned_since: nil,
                 text: nil,
                 summary: nil,
                 facts: nil,

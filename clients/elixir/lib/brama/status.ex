@@ -10,7 +10,16 @@ defmodule Brama.Status do
   @type condition :: :healthy | :failing | :limited | :down | :forced
 
   @typedoc "What has stopped a call."
-  @type cause :: :open | :half_open | :forced | :suspended | :shedding | :ramp | :hold | :offline
+  @type cause ::
+          :open
+          | :half_open
+          | :forced
+          | :suspended
+          | :shedding
+          | :ramp
+          | :hold
+          | :offline
+          | :unanswered
 
   @typedoc """
   Also has the options of `Brama.Policy`. While the circuit is open, `expiry` is the length of this
@@ -47,7 +56,10 @@ defmodule Brama.Status do
     suspended: "the cluster has suspended this client, because its calls fail",
     ramp: "the circuit has just closed, and allows only a part of the calls",
     hold: "the calls of this client have failed, and the cluster has not answered yet",
-    offline: "this client decides without the cluster"
+    offline: "this client decides without the cluster",
+    unanswered:
+      "the last calls of this client were cancelled after the same wait, without an answer; " <>
+        "if they are long polls, exempt the circuit with `brama mode NAME forced_closed`"
   }
 
   @doc """

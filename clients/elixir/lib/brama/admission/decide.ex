@@ -10,7 +10,7 @@ defmodule Brama.Admission.Decide do
 
   alias Brama.Permit
   alias Brama.Admission.{Advice, Gate, HeardMode, Load, Permits, Probes, Reasons}
-  alias Brama.Admission.{Recorder, Running, Siblings, SlotOwner, State, View}
+  alias Brama.Admission.{Recorder, Running, Siblings, SlotOwner, State, Throttle, View}
   alias Brama.Admission.Advice.Backlog
   alias Brama.Admission.Readiness.Waiters
   alias Brama.Admission.Siblings.Cancellations
@@ -239,7 +239,7 @@ defmodule Brama.Admission.Decide do
   defp decide(_circuit, :missing, _caller), do: :register
 
   # 3. Offline breaker, while it is half-open. An open one uses the clause of check 5, and a closed
-  # one that of check 9.
+  # one those of checks 9 and 10.
   defp decide(%{breaker: breaker} = circuit, :local_probe, caller) do
     if breaker.probe_until == nil or Clock.passed?(breaker.probe_until) do
       until = Clock.deadline(breaker.rules.probe_timeout)
@@ -308,7 +308,23 @@ defmodule Brama.Admission.Decide do
       else: reject(circuit, caller, @retry_soon)
   end
 
-  # 9. Admit.
+  # 9. Throttle. An inner call passes with its outer call.
+  defp decide(%{gate: %{throttled: true}} = circuit, :all, %{permit: %{slot_owner: nil}} = caller) do
+    case Throttle.wait(circuit.reports.unanswered.throttle, Clock.now()) do
+      # `Brama.available?/2` only asks, and must leave the turn to the call that follows.
+      0 when caller.via == :available ->
+        admit(circuit, caller, [])
+
+      0 ->
+        admit(put_in(circuit.reports.unanswered.throttle.admitted_at, Clock.now()), caller, [])
+
+      wait ->
+        gate = %{circuit.gate | cause: :unanswered, status: State.public_status(circuit, :none)}
+        tap(circuit, fn _ -> GenServer.reply(caller.from, Gate.reject(gate, wait)) end)
+    end
+  end
+
+  # 10. Admit.
   defp decide(circuit, :all, caller), do: admit(circuit, caller, [])
 
   # The caller cannot be a probe. It waits as a sibling, or is rejected.

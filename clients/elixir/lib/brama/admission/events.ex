@@ -19,7 +19,7 @@ defmodule Brama.Admission.Events do
   }
   # A subscriber gets these events only if it asks for them.
   @on_request ~w(condition_change condition_updated suspension_started suspension_ended
-                 wrong_requests_started wrong_requests_ended)a
+                 wrong_requests_started wrong_requests_ended unanswered_started unanswered_ended)a
 
   @doc "The event for the end of a call that was admitted at the monotonic time `started`."
   @spec call_stop(map(), :success | :failure | :ignored | :rejected, integer() | nil) ::

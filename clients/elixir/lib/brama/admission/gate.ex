@@ -9,7 +9,7 @@ defmodule Brama.Admission.Gate do
   # nothing.
   #
   # Callers ask the process unless `admit` is `:all` or `:none`, and also in these cases:
-  #   - `tracks?/2` or `probing` is true.
+  #   - `tracks?/2`, `probing` or `throttled` is true.
   #   - `pause` is not the last pause of the VM.
   #   - They would reject a call at `counts_at` or later, which the own breaker must count.
   #
@@ -17,12 +17,12 @@ defmodule Brama.Admission.Gate do
   # rejected.
 
   alias Brama.Status
-  alias Brama.Admission.{Decide, Hangs, Readiness, WorkQueue}
+  alias Brama.Admission.{Decide, Readiness, WorkQueue}
   alias Brama.Base.{Clock, Name}
 
   defstruct [:pid, :admit, :epoch, :status, :retry_at, :slow_ms, :every_ms, :successes, :shared] ++
-              [:pause, :slot, :cause, :counts_at, :down, :readiness, :hangs] ++
-              [probing: false, follows: nil, options: %{}, status_rules: %{}]
+              [:pause, :slot, :cause, :counts_at, :down, :readiness] ++
+              [probing: false, throttled: false, follows: nil, options: %{}, status_rules: %{}]
 
   @type t :: %__MODULE__{}
 
@@ -30,7 +30,8 @@ defmodule Brama.Admission.Gate do
   @retired -(2 ** 62)
   # The indexes in `shared`: the rejected and the ignored calls, the time of the last success, the
   # count of successes that wakes the process, whether a report waits, since when the circuit is
-  # idle, whether the log knows of rejections, and whether the VM has forgotten the circuit.
+  # idle, whether the log knows of rejections, whether the VM has forgotten the circuit, the running
+  # calls of `Brama.call/3`, and whether one has begun since the last report.
   @counters %{rejected: 1, ignored: 2}
   @last_success 3
   @wake_at 4
@@ -38,6 +39,8 @@ defmodule Brama.Admission.Gate do
   @idle_since 6
   @rejecting 7
   @forgotten 8
+  @running 9
+  @begun 10
   # The value at `@rejecting` is 0 at first. The first rejected call tells the circuit's process,
   # which tells the log.
   @told_circuit 1
@@ -50,8 +53,7 @@ defmodule Brama.Admission.Gate do
     do: %__MODULE__{
       pid: self(),
       successes: :atomics.new(1, []),
-      shared: :atomics.new(8, []),
-      hangs: Hangs.new()
+      shared: :atomics.new(10, [])
     }
 
   @spec create_table() :: :ets.table()
@@ -143,6 +145,24 @@ defmodule Brama.Admission.Gate do
   # A caller of `Brama.acquire/2` can exit before it reports the end.
   def tracks?(gate, via), do: via == :acquire or (via == :call and gate.slow_ms != nil)
 
+  @spec begin_call(t()) :: :ok
+  def begin_call(%{shared: shared} = gate) do
+    :atomics.add(shared, @running, 1)
+    # A call that hangs has no outcome which would ask for a report.
+    if :atomics.exchange(shared, @begun, 1) == 0, do: WorkQueue.add(gate.pid)
+    :ok
+  end
+
+  @spec end_call(t()) :: :ok
+  def end_call(gate), do: :atomics.sub(gate.shared, @running, 1)
+
+  @doc "The running calls of `Brama.call/3`. The next one that begins asks for a regular report."
+  @spec running(t()) :: non_neg_integer()
+  def running(gate) do
+    :atomics.put(gate.shared, @begun, 0)
+    max(:atomics.get(gate.shared, @running), 0)
+  end
+
   @doc "Counts a success. Returns false, and counts none, if the epoch of this gate is over."
   @spec count_success(t()) :: boolean()
   def count_success(gate) do
@@ -196,7 +216,7 @@ defmodule Brama.Admission.Gate do
   @spec end_rejections(t()) :: boolean()
   def end_rejections(gate),
     do:
-      gate.admit == :all and
+      gate.admit == :all and not gate.throttled and
         :atomics.compare_exchange(gate.shared, @rejecting, @told_log, 0) == :ok
 
   @spec has_successes?(t()) :: boolean()

@@ -110,7 +110,9 @@ defmodule Brama.Admission.Outcomes do
   defp add_to_period(outcomes, %{generation: same} = outcome, %{generation: same} = view, cutoff)
        when outcome.kind in [:successes, :failures, :slow] and outcome.permit_id == nil do
     period = period(outcomes, view, cutoff) || item(outcome)
-    %{outcomes | period: put(period, %{outcome | details: %{}})}
+    # For a rate, a wrong request is a good call.
+    kind = if outcome.wrong, do: :successes, else: outcome.kind
+    %{outcomes | period: put(period, %{outcome | kind: kind, details: %{}})}
   end
 
   defp add_to_period(outcomes, _outcome, _view, _cutoff), do: outcomes

@@ -7,7 +7,8 @@ defmodule Brama.Admission.Recorder do
 
   alias Brama.{Log, Outcome}
   alias Brama.Admission.{Events, Gate, Load, OfflineBreaker, OfflineCalls, Outcomes}
-  alias Brama.Admission.{OwnBreaker, Probes, Readiness, State, View, Window, WorkQueue}
+  alias Brama.Admission.{OwnBreaker, Probes, Readiness, State, Unanswered, View, Window}
+  alias Brama.Admission.WorkQueue
   alias Brama.Base.{Clock, Name, Settings, Telemetry}
 
   defstruct [
@@ -26,6 +27,7 @@ defmodule Brama.Admission.Recorder do
     outcomes: %Outcomes{},
     own: %OwnBreaker{},
     offline: %OfflineCalls{},
+    unanswered: %Unanswered{},
     # The calls of this VM in the current generation, for a policy with a rate.
     window: %{},
     # For each rule: `{failures in a row, since when, how many of them were not sampled}`.
@@ -67,7 +69,7 @@ defmodule Brama.Admission.Recorder do
   defp collect(circuit, gate, kind, count) do
     outcome = %Outcome{kind: kind, count: count}
 
-    circuit
+    update_in(circuit.reports.unanswered, &Unanswered.note(&1, outcome))
     |> note(outcome, Gate.last_success(gate))
     |> count_offline(outcome)
     |> record(outcome, gate.epoch)
@@ -91,6 +93,7 @@ defmodule Brama.Admission.Recorder do
           down: view.shedding[:down],
           readiness: Readiness.of(circuit, admit, old.readiness),
           probing: Probes.guarded?(circuit),
+          throttled: State.throttles?(circuit),
           options: circuit.options,
           follows: circuit.follows,
           status_rules: State.status_rules(circuit),
@@ -131,9 +134,19 @@ defmodule Brama.Admission.Recorder do
 
   @doc "Whether the next regular report must ask the circuit."
   @spec waiting?(State.t()) :: boolean()
-  def waiting?(%{reports: %{outcomes: outcomes} = reports}) do
+  def waiting?(%{reports: %{outcomes: outcomes} = reports} = circuit) do
     outcomes.items != [] or outcomes.period != nil or reports.due != nil or
-      reports.answered < reports.recorded
+      reports.answered < reports.recorded or
+      Unanswered.waiting?(reports.unanswered, running(circuit))
+  end
+
+  # The gate counts the calls of `Brama.call/3`. An exact number of the others would cost too much
+  # for each message, so only a report asks for it.
+  defp running(circuit), do: Gate.running(circuit.gate) + map_size(circuit.running.calls)
+
+  defp take_unanswered(%{running: %{calls: calls}} = circuit) do
+    acquired = Enum.count(calls, fn {_monitor, call} -> call.request.via == :acquire end)
+    Unanswered.take(circuit.reports.unanswered, Gate.running(circuit.gate) + acquired)
   end
 
   @doc "Whether this failure can open the offline breaker or begin a hold. In doubt, it can."
@@ -162,6 +175,7 @@ defmodule Brama.Admission.Recorder do
   @spec finish(State.t(), Outcome.t(), tuple(), integer() | nil) ::
           {[Telemetry.event()], State.t()}
   def finish(circuit, outcome, epoch, started) do
+    circuit = update_in(circuit.reports.unanswered, &Unanswered.note(&1, outcome))
     %{kind: kind} = outcome = State.classify(circuit, outcome)
     name = Map.get(%{successes: :success, failures: :failure}, kind, :ignored)
 
@@ -590,6 +604,11 @@ defmodule Brama.Admission.Recorder do
     {seen_offline, offline} = OfflineCalls.take(reports.offline)
     {items, load} = Load.state(reports.load, seen_offline ++ items, share)
 
+    {silence, unanswered} =
+      if regular?, do: take_unanswered(circuit), else: {[], reports.unanswered}
+
+    items = items ++ silence
+
     part =
       if reports.due || items != [] || reports.answered < reports.recorded do
         wanted = State.wanted(circuit, :sync)
@@ -610,6 +629,7 @@ defmodule Brama.Admission.Recorder do
       reports
       | outcomes: outcomes,
         offline: offline,
+        unanswered: unanswered,
         load: load,
         due: nil,
         regular: false

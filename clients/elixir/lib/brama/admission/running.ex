@@ -7,7 +7,7 @@ defmodule Brama.Admission.Running do
   # time, see "Stalls" in docs/internals/mechanisms.md.
 
   alias Brama.{Outcome, Permit}
-  alias Brama.Admission.{Decide, Gate, Hangs, Load, Probes, Recorder, SlotOwner, State}
+  alias Brama.Admission.{Decide, Gate, Load, Probes, Recorder, SlotOwner, State}
   alias Brama.Admission.Siblings.Cancellations
   alias Brama.Base.{Clock, Telemetry}
   alias Brama.Outcome.{Classifier, Failure}
@@ -150,6 +150,7 @@ defmodule Brama.Admission.Running do
         circuit
 
       %{permit: permit, request: %{via: :call, lineage: [pid | _], starter: starter}} ->
+        Gate.end_call(circuit.gate)
         abandon(circuit, permit, Failure.of_exit(reason, pid, starter))
 
       %{permit: permit, request: %{via: :acquire}} ->
@@ -164,26 +165,23 @@ defmodule Brama.Admission.Running do
   @doc "Ends a call whose process has exited, for a cause of `Failure.of_exit/3`."
   @spec abandon(State.t(), Permit.t(), term()) :: State.t()
   def abandon(circuit, permit, cause) do
-    timeout = if cause == :cancelled, do: as_timeout(circuit, permit)
-    ending = if cause == :cancelled, do: if(timeout, do: :dropped, else: :cancelled)
-    outcome = timeout || Classifier.of_exit(cause)
+    outcome = if cause == :cancelled, do: cancelled(permit), else: Classifier.of_exit(cause)
+
+    ending =
+      if cause == :cancelled, do: if(outcome.kind == :failures, do: :dropped, else: :cancelled)
+
     if permit.monitor == nil, do: Load.finish(permit, outcome)
     end_for_caller(circuit, permit, Load.timed(outcome, permit), ending)
   end
 
   # Programs enforce a timeout by killing the caller. With `drop_limit: :infinity`, none counts.
-  defp as_timeout(_circuit, %{options: %{drop_limit: limit}} = permit) do
-    if limit != nil and Clock.passed?(Permit.admitted_at(permit) + limit),
-      do: Classifier.of_exit(:timeout)
+  defp cancelled(%{options: %{drop_limit: limit}} = permit) do
+    late? = limit != nil and Clock.passed?(Permit.admitted_at(permit) + limit)
+    Classifier.of_exit(if(late?, do: :timeout, else: :cancelled))
   end
 
-  defp as_timeout(circuit, permit) do
-    blamed? = Cancellations.blames?(circuit.admission.cancellations, permit.monitor, Clock.now())
-
-    if not blamed? and Hangs.counts?(circuit.gate.hangs, permit) and
-         not match?({:stopping, _}, :init.get_status()),
-       do: Classifier.of_hang(Clock.now() - Permit.admitted_at(permit))
-  end
+  defp cancelled(permit),
+    do: %Outcome{kind: :ignored, abandoned_since: Permit.admitted_at(permit)}
 
   @doc "Ends the probes of the cluster as ignored, which gives their permits back."
   @spec cancel_probes(State.t()) :: State.t()

@@ -9,6 +9,7 @@ defmodule Brama.Admission.State do
   alias Brama.{Log, Outcome, Policy, Status}
   alias Brama.Admission.{Backup, Decide, Events, Gate, HeardMode, Load, OfflineBreaker}
   alias Brama.Admission.{OfflineCalls, Permits, Reasons, Recorder, Registration, Running, View}
+  alias Brama.Admission.Throttle
   alias Brama.Base.{Clock, Name, Settings, Stalls, Text}
   alias Brama.Outcome.{Classifier, Reason}
 
@@ -208,11 +209,11 @@ defmodule Brama.Admission.State do
       circuit.stale_until -> :stale
       # 4. Hold.
       circuit.reports.hold -> :hold
-      # 9. Admit, if nodes without a quorum have said that the mode of the view has ended.
+      # 10. Admit, if nodes without a quorum have said that the mode of the view has ended.
       view.mode != nil and circuit.admission.heard.obeyed -> :all
       # 7. Shedding and its limit, or 8. Ramp.
       view.admit == :all and (view.limit != nil or View.admitted_share(view) < 1) -> :share
-      # 2. View (`:missing`), 5. Open, 6. Half-open, or 9. Admit.
+      # 2. View (`:missing`), 5. Open, 6. Half-open, or 9. Throttle and 10. Admit.
       true -> view.admit
     end
   end
@@ -228,6 +229,13 @@ defmodule Brama.Admission.State do
       circuit.breaker.state == :closed -> :all
       true -> :local_probe
     end
+  end
+
+  @doc "Whether the throttle decides about the calls that would be admitted."
+  @spec throttles?(t()) :: boolean()
+  def throttles?(circuit) do
+    Throttle.on?(circuit.reports.unanswered.throttle) and Settings.get().on_unreachable != :allow and
+      !mode?(circuit) and heard_mode(circuit) == nil
   end
 
   @doc "The setting `on_unreachable`, or `nil` for a client that is only suspended."
@@ -367,10 +375,20 @@ defmodule Brama.Admission.State do
     classes = classes(circuit)
     outcome = Classifier.apply_rules(outcome, classes)
 
-    # Only an adaptive circuit spares a wrong request, and only if no user has a rule for it.
-    if outcome.wrong and (stated?(classes[outcome.rule]) or not adaptive?(circuit)),
-      do: %{outcome | wrong: false},
-      else: outcome
+    cond do
+      not outcome.wrong ->
+        outcome
+
+      stated?(classes[outcome.rule]) ->
+        %{outcome | wrong: false}
+
+      # The facts must not overrule the program.
+      outcome.explicit and (outcome.class in ~w(401 403) or not adaptive?(circuit)) ->
+        %{outcome | wrong: false, facts: nil}
+
+      true ->
+        outcome
+    end
   end
 
   @doc "For each class of a 4xx for which a user has a rule: whether that rule counts failures."

@@ -5,7 +5,7 @@ defmodule Brama.API.Call do
 
   alias Brama.{ConnectionManager, Decorator, Outcome, Permit, Status}
   alias Brama.API.Deadline
-  alias Brama.Admission.{Callers, Decide, Events, Gate, Hangs, Load, SlotOwner}
+  alias Brama.Admission.{Callers, Decide, Events, Gate, Load, SlotOwner}
   alias Brama.Base.{CallOptions, Clock, Name, Stalls, Telemetry}
   alias Brama.Outcome.{Classifier, Response, Unseen}
   alias Brama.Session.Circuit
@@ -47,6 +47,7 @@ defmodule Brama.API.Call do
   defp guard(permit, fun, own_handler) do
     error_handler = own_handler || (&Decorator.default_error_handler/1)
     outer = Callers.enter(permit)
+    Gate.begin_call(permit.gate)
 
     try do
       case Deadline.run(fun, permit.options[:timeout]) do
@@ -58,22 +59,27 @@ defmodule Brama.API.Call do
       end
     catch
       kind, cause ->
-        Callers.leave(outer)
+        leave(permit, outer)
         finish(permit, Classifier.of_raise(kind, cause, __STACKTRACE__, permit.options))
         :erlang.raise(kind, cause, __STACKTRACE__)
     else
       {result, outcome} ->
-        Callers.leave(outer)
+        leave(permit, outer)
         finish(permit, outcome)
         Unseen.check(result, permit.gate.status)
         result
     end
   end
 
+  defp leave(permit, outer) do
+    Gate.end_call(permit.gate)
+    Callers.leave(outer)
+  end
+
   defp of_result(result, handler, permit) do
     if Unseen.query?(result) and built_in?(handler),
       do: %Outcome{kind: :ignored, unrun: true},
-      else: outcome(verdict(result, handler, permit), permit)
+      else: outcome(verdict(result, handler, permit), permit, not built_in?(handler))
   end
 
   defp built_in?(handler),
@@ -158,12 +164,14 @@ defmodule Brama.API.Call do
         {:error, :not_found}
 
       {%Gate{pid: pid} = gate, %Permit{gate: %Gate{pid: pid}} = permit} ->
-        release(renew(permit, gate), verdict)
+        state(renew(permit, gate), verdict)
 
       {gate, _} ->
-        release(%Permit{gate: gate, options: gate.options}, verdict)
+        state(%Permit{gate: gate, options: gate.options}, verdict)
     end
   end
+
+  defp state(permit, verdict), do: finish(permit, outcome(verdict, permit, true))
 
   # Programs call `available?/1` without a report, so an old permit can belong to another call. That
   # must not keep this one from counting in a circuit that is closed again.
@@ -174,20 +182,18 @@ defmodule Brama.API.Call do
   defp renew(permit, _gate), do: permit
 
   @spec release(Permit.t(), Outcome.verdict()) :: :ok
-  def release(permit, verdict), do: finish(permit, outcome(verdict, permit))
+  def release(permit, verdict), do: finish(permit, outcome(verdict, permit, false))
 
   # Only an adaptive circuit has slots.
-  defp outcome(verdict, %{gate: gate} = permit) do
+  defp outcome(verdict, %{gate: gate} = permit, explicit?) do
     verdict
     |> Response.for_circuit(gate.slot != nil, gate.status_rules)
     |> Classifier.of_verdict(permit.options)
+    |> Map.replace!(:explicit, explicit?)
   end
 
   defp finish(%Permit{gate: gate} = permit, outcome) do
     if permit.monitor == nil, do: Load.finish(permit, outcome)
-
-    if outcome.kind == :successes and outcome.client_error == nil,
-      do: Hangs.note_success(gate.hangs, permit)
 
     plain? =
       permit.monitor == nil and gate.admit == :all and not permit.nested and
@@ -293,7 +299,8 @@ defmodule Brama.API.Call do
 
   # The fast path. The gate has a cached result of the list in `Brama.Admission.Decide`.
   defp decide(gate, permit, via) do
-    final? = not gate.probing and gate.pause == Stalls.last_pause(permit.asked_at)
+    final? =
+      not (gate.probing or gate.throttled) and gate.pause == Stalls.last_pause(permit.asked_at)
 
     cond do
       final? and gate.admit == :all and not Gate.tracks?(gate, via) ->

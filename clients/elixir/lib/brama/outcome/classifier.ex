@@ -58,13 +58,6 @@ defmodule Brama.Outcome.Classifier do
         |> Outcome.prepare()
   end
 
-  @doc "The outcome of a call that was cancelled after it had hung for so many milliseconds."
-  @spec of_hang(non_neg_integer()) :: Outcome.t()
-  def of_hang(ms) do
-    text = "abandoned after #{:erlang.float_to_binary(ms / 1000, decimals: 3)} s"
-    Outcome.prepare(failure(text, text, :timeout, %{}, true))
-  end
-
   @doc "Applies the rule of a failure. Its names precede its class, unless that class is ignored."
   @spec apply_rules(Outcome.t(), map()) :: Outcome.t()
   def apply_rules(outcome, classes) when classes == %{}, do: outcome
@@ -90,14 +83,15 @@ defmodule Brama.Outcome.Classifier do
 
   defp failure(error, reason, named, options, stated?) do
     named = named || choose(options, :classify, error)
+    found = Facts.search(error)
 
-    if named == :ignore or (named == nil and Failure.blameless?(error)) do
+    if named == :ignore or (named == nil and Failure.blameless?(error)) or
+         (found[:status] == 503 and Facts.rejected_by_proxy?(error)) do
       ignored(error)
     else
       class =
         with class when class != nil <- named || Failure.class(error), do: Text.of(class, 64)
 
-      found = Facts.search(error)
       chosen = choose(options, :reason, error)
       response = if chosen == nil, do: Failure.without_body(error)
       refusal = if chosen == nil and response == nil, do: Refusal.without_values(error)
@@ -125,7 +119,8 @@ defmodule Brama.Outcome.Classifier do
     outcome = %{outcome | wrong: WrongRequests.facts?(found)}
     outcome = %{outcome | names: Failure.names(error), pool_timeout: Failure.pool_timeout?(error)}
 
-    if facts && Facts.repeat?(facts, outcome.class),
+    # By its class alone, a wrong request would be a failure that the program has stated.
+    if facts && not outcome.wrong && Facts.repeat?(facts, outcome.class),
       do: %{outcome | class_facts: facts},
       else: %{outcome | facts: facts}
   end
@@ -146,7 +141,8 @@ defmodule Brama.Outcome.Classifier do
 
   defp choose(_options, _key, _error), do: nil
 
-  defp option({:retry_after, ms}, outcome) when is_number(ms) and ms > 0 do
+  defp option({:retry_after, ms}, outcome)
+       when is_number(ms) and ms > 0 and outcome.kind != :ignored do
     ms = min(ceil(ms), @max_retry_after)
     answer? = outcome.facts[:status] || outcome.facts[:codes]
     facts = if answer?, do: Map.put_new(outcome.facts, :retry_after_ms, ms), else: outcome.facts

@@ -53,6 +53,14 @@ defmodule Brama.Outcome.Facts do
     if match?([_, _ | _], members), do: %{members: members}, else: List.first(members, %{})
   end
 
+  @doc "Whether `brama proxy` has answered in place of the dependency."
+  @spec rejected_by_proxy?(term()) :: boolean()
+  def rejected_by_proxy?(error) do
+    {chains, _cut?} = Chains.of(error)
+    parts = Enum.concat(walk(Enum.concat(chains), &Shape.parts/1, @max_terms, []))
+    Enum.any?(parts, &Headers.get(Shape.headers(&1), "brama-rejected"))
+  end
+
   @doc "Whether the facts say no more than the class."
   @spec repeat?(t(), String.t() | nil) :: boolean()
   def repeat?(facts, class), do: Enum.all?(facts, &repeats?(&1, class))

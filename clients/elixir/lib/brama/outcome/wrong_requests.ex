@@ -1,10 +1,15 @@
 defmodule Brama.Outcome.WrongRequests do
   @moduledoc false
-  # Knows wrong requests, for reasons and for the offline breaker. Online, the cluster decides what
-  # a failure means. The lists for databases copy tests/conformance/wrong-requests.json. Exqlite has
-  # no numbers, so those of SQLite are missing.
+  # Knows wrong requests, for reasons, holds and the offline breaker. Otherwise the cluster decides
+  # what a failure means. The lists copy tests/conformance/wrong-requests.json. Exqlite has no
+  # numbers, so those of SQLite are missing.
 
   alias Brama.Outcome.Facts
+
+  # The codes with which providers refuse the key of a service, without case and underscores.
+  @revoked_keys ~w(accessdeniedexception apikeyexpired apikeyinvalid authenticationerror) ++
+                  ~w(expiredtoken expiredtokenexception invalidapikey invalidclient) ++
+                  ~w(invalidsignatureexception invalidtoken keyinvalid unrecognizedclientexception)
 
   # A SQLSTATE of two characters stands for its class.
   @states ~w(02000 P0002 23 40002 44000 22 40001 40P01)
@@ -42,7 +47,12 @@ defmodule Brama.Outcome.WrongRequests do
              is_map_key(facts, :fatal) or is_map_key(facts, :retry_after_ms),
       do: false
 
-  def facts?(%{status: status}), do: status in 400..499 and status not in [401, 403, 408, 429]
+  def facts?(%{status: status} = facts) do
+    codes = for code <- facts[:codes] || [], do: String.downcase(String.replace(code, "_", ""))
+
+    status in 400..499 and status not in [408, 429] and
+      not Enum.any?(codes, &(&1 in @revoked_keys))
+  end
 
   def facts?(facts) do
     state?(facts[:sqlstate]) or

@@ -222,7 +222,11 @@ defmodule Brama.Session.Circuit do
   defp info({:permit, result}, circuit), do: Permits.answer(circuit, result)
   defp info({:slow, monitor}, circuit), do: Running.slow(circuit, monitor)
   defp info({:waited, key}, circuit), do: Decide.waited(circuit, key)
-  defp info({:abandoned, permit, cause}, circuit), do: Running.abandon(circuit, permit, cause)
+
+  defp info({:abandoned, permit, cause}, circuit) do
+    Gate.end_call(circuit.gate)
+    Running.abandon(circuit, permit, cause)
+  end
 
   defp info({:add_waiter, pid, address, seen}, circuit),
     do: Waiters.add(circuit, pid, address, seen)

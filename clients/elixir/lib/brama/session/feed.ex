@@ -13,7 +13,7 @@ defmodule Brama.Session.Feed do
   @types ~w(circuit_opened circuit_half_opened circuit_closed circuit_reset
             connection_unregistered connection_removed)a
   @subtypes ~w(condition_updated suspension_started suspension_ended wrong_requests_started
-               wrong_requests_ended)a
+               wrong_requests_ended unanswered_started unanswered_ended)a
   @wanted [:state_change, :condition_change] ++ @subtypes ++ @types
   @by_name Map.new(@types ++ @subtypes, &{Atom.to_string(&1), &1})
   @first_message 2_000

@@ -23,10 +23,6 @@ defmodule Brama.Admission.Siblings.Cancellations do
     %{state | rejected: Map.merge(state.rejected, Map.from_keys(probes, at), newest)}
   end
 
-  @doc "Whether the rejection of a sibling explains that this probe is cancelled now."
-  @spec blames?(t(), reference() | nil, integer()) :: boolean()
-  def blames?(state, probe, now), do: recent?(state.rejected[probe], now)
-
   defp recent?(rejected_at, now),
     do: is_integer(rejected_at) and now - rejected_at <= @blame_window
 
