@@ -13,7 +13,7 @@ from threading import Timer
 from urllib.parse import quote
 from uuid import uuid4
 
-from . import hosts, wire
+from . import hosts, loads, wire
 from .cluster import Cluster
 from .driver import Driver
 from .expect import Json, until
@@ -185,6 +185,18 @@ class Run:
             self.do_sleep(takes_ms)
             answer |= self._ask("end", call="try", outcome=outcome, **fields)
         return answer
+
+    def do_play(self, load: str) -> Json:
+        """Makes overlapping calls. Returns how many were rejected."""
+        calls, began, running = loads.generate(load), time.monotonic(), set[int]()
+        steps = [(at, index) for index, call in enumerate(calls) for at in (call.at, call.at + call.takes)]
+        for at, index in sorted(steps):
+            time.sleep(max(began + at - time.monotonic(), 0))
+            if index in running:
+                self._ask("end", call=str(index), **calls[index].end)
+            elif at == calls[index].at and self._ask("begin", call=str(index)).get("admitted"):
+                running.add(index)
+        return {"rejected": len(calls) - len(running)}
 
     def do_fail(self, classes: list[str]) -> Json:
         answers = [self.do_try("failure", 0, reason="boom", **{"class": name}) for name in classes]

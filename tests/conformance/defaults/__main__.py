@@ -129,12 +129,12 @@ class Stage:
             sent, cancelled, rejected = counts["sent"], counts["unfinished"], counts["rejected"]
             if load in loads.HANGS:
                 made = 5 * loads.HANG_SECONDS * size
-                limit = 70 if self._options.idle_machine else made * 3 // 4
+                limit = made * 35 // 100 if self._options.idle_machine else made * 3 // 4
                 yield 0 < counts["hanging"] <= limit, f"{name}: {counts['hanging']} of {made} sent"
             else:
                 timeouts = self._status(name)["totals"]["failures"]
                 figures = f"{sent} sent, {cancelled} cancelled, {timeouts} timeouts, {rejected} rejected"
-                yield cancelled > 0 and not rejected, f"{name}: {figures}"
+                yield cancelled > 0 and not (rejected or timeouts), f"{name}: {figures}"
 
 
 def main() -> int:

@@ -47,7 +47,7 @@ def _arrivals(random: Random, rate: float, start: float, end: float) -> Iterator
 
 
 def _quick_calls(random: Random, start: int, end: int) -> Iterator[Call]:
-    """Before a load, they set what is normal. After it, they meet any rejection."""
+    """Before a load, they show a healthy dependency. After it, they meet any rejection."""
     return (Call(at + random.random(), _QUICK) for at in range(start, end - 1, 2))
 
 
@@ -111,9 +111,8 @@ def a_hang(random: Random, shape: Shape) -> Iterator[Call]:
         yield Call(at, _QUICK if at < HANG_FROM else FOR_EVER, shape.timeout)
 
 
-def a_hang_after_a_slow_call(random: Random, shape: Shape) -> Iterator[Call]:
-    yield Call(HANG_FROM - 4, 0.7 * shape.timeout, shape.timeout)
-    yield from a_hang(random, shape)
+def a_hang_in_a_new_process(random: Random, shape: Shape) -> Iterator[Call]:
+    return (call for call in a_hang(random, shape) if call.takes == FOR_EVER)
 
 
 HARMLESS: tuple[Load, ...] = (
@@ -125,4 +124,4 @@ HARMLESS: tuple[Load, ...] = (
     a_deployment_cancels_long_polls,
     long_downloads_after_quick_calls,
 )
-HANGS: tuple[Load, ...] = (a_hang, a_hang_after_a_slow_call)
+HANGS: tuple[Load, ...] = (a_hang, a_hang_in_a_new_process)

@@ -122,5 +122,5 @@ def check(library: Library, rows: Sequence[Row], plain: int) -> Iterator[tuple[s
                 used, refused = _under_quota(library, drivers, library.answers[row.answer])
                 figures = f"{used:.0%} of the quota, {refused} refusals against {plain}"
                 yield row.answer, (used >= 0.9 and refused <= 1.5 * plain, figures)
-            elif row.outcome == "failure" and row.answer in ("revoked", "overloaded", "hang"):
+            elif row.meaning in ("failure", "timeout") and row.answer in ("revoked", "overloaded", "hang"):
                 yield row.answer, _outage(library, drivers, row.answer)
