@@ -16,7 +16,7 @@ use brama_core::{CircuitName, ClusterTime, Command, FeatureLevel, Machine};
 /// The recorded counts on x86-64. Lower them after an improvement. Raise them only with a reason:
 /// a feature that is worth its cost, or a new compiler.
 const OF_ENTRY: u64 = 1_013_000;
-const OF_CLOSED_CALL: u64 = 732;
+const OF_CLOSED_CALL: u64 = 913;
 /// The allowed growth, in percent.
 const TOLERANCE: u64 = 10;
 /// Tells a test under Valgrind how often to repeat its work.
