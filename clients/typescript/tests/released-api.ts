@@ -14,6 +14,8 @@ import ts from "typescript";
 
 /** The interfaces that programs write. They read the others. */
 const INPUTS = /Options$|^(Policy|Logger|FailureDetails)$/;
+/** New members of unions that programs read. Each needs an upgrade step in the changelog. */
+const ANNOUNCED: Record<string, string> = { RejectionCause: '"unanswered"' };
 
 type Declaration =
   ts.ClassDeclaration | ts.FunctionDeclaration | ts.InterfaceDeclaration | ts.TypeAliasDeclaration;
@@ -66,7 +68,7 @@ function* assignments(declaration: Declaration, name: string, isValue: boolean):
   const now = generics ? `${name}<${texts(generics.map((each) => each.name))}>` : name;
   const old = `Old_${now}`;
   if (INPUTS.test(name) || ts.isTypeAliasDeclaration(declaration)) yield assignable(old, now, scope);
-  if (!INPUTS.test(name)) yield assignable(now, old, scope);
+  if (!INPUTS.test(name)) yield assignable(now, `${old} | ${ANNOUNCED[name] ?? "never"}`, scope);
   yield assignable(`keyof ${old}`, `keyof ${now}`, scope);
   if (!ts.isClassDeclaration(declaration)) return;
   for (const member of declaration.members) {
