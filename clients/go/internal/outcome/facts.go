@@ -129,7 +129,8 @@ func factsOf(err error, found *findings, class string, reportsLoad bool) *Facts 
 	if class == ClassTimeout || found.frozen != nil {
 		return nil
 	}
-	if err = withoutWrappers(err); reflect.TypeOf(err) == plainType {
+	// The text of a plain error can still be a status of gRPC.
+	if err = withoutWrappers(err); reflect.TypeOf(err) == plainType && found.grpcClass == "" {
 		return sentinelFacts(err.Error())
 	}
 	var f Facts
