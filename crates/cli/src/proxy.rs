@@ -244,7 +244,7 @@ fn start_error(error: StartError) -> CommandError {
         StartError::NotLoopback(_) => CommandError::usage(message).with_hint(
             "listen on 127.0.0.1, or add --allow-remote if only trusted callers reach the address",
         ),
-        StartError::ForwardProxy => CommandError::usage(message).with_hint(
+        StartError::ForwardProxy(_) => CommandError::usage(message).with_hint(
             "to do without it, name the upstream in NO_PROXY, or add --direct (in a file: direct = true)",
         ),
         _ => CommandError::usage(message),

@@ -5,6 +5,7 @@ mod framing;
 pub use self::framing::framing;
 use crate::limits::{MAX_ERROR_BYTES, MAX_HEAD_BYTES, MAX_HEADERS};
 use crate::message::division::PLAIN_LINE;
+use crate::message::location::Location;
 use crate::message::origin::Origin;
 use crate::message::pages::Door;
 use crate::message::screen::Screen;
@@ -97,8 +98,9 @@ pub fn target(upstream: &str, target: &[u8]) -> Option<String> {
                 .is_some_and(|own| own.eq_ignore_ascii_case(authority.host()))
         );
     }
-    if let Some(path) = origin.through_proxy(target) {
-        assert!(matches!(path.as_bytes(), [b'/', rest @ ..] if !rest.starts_with(b"/")));
+    let location = Location::resolve(&origin, target, b"/v1/a?b");
+    if let Some(header) = location.and_then(|location| location.for_caller(true)) {
+        assert!(!header.as_bytes().starts_with(b"//"));
     }
     None
 }

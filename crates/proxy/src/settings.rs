@@ -100,9 +100,9 @@ pub enum StartError {
     /// The upstream's host cannot be the name in a certificate, or TLS cannot be set up.
     #[error("cannot use TLS with this upstream")]
     Tls(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// The variable names no forward proxy that can be used. Its value can have a password.
-    #[error("HTTPS_PROXY must be a URL such as http://proxy.example:3128, and not https or SOCKS")]
-    ForwardProxy,
+    /// The variable names no forward proxy that can be used.
+    #[error("HTTPS_PROXY {0}")]
+    ForwardProxy(brama_tunnel::UrlError),
     /// The name of the circuit is invalid.
     #[error("cannot use this circuit")]
     Circuit(#[source] Box<brama_client::Error>),

@@ -9,10 +9,16 @@ use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer};
 use rustls::sign::CertifiedKey;
+use x509_cert::Certificate;
+use x509_cert::der::{self, Decode as _, Encode as _};
 
 use crate::error::{TlsError, explain};
+
+/// A sentence for errors that an unsupported key can cause.
+pub const SUPPORTED_KEYS: &str =
+    "Keys must be RSA with at least 2,048 bits, P-256, P-384 or Ed25519; P-521 is not supported";
 
 /// The files of a node, in PEM format.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,6 +106,28 @@ impl PemFile {
         }
     }
 
+    /// As [`PemFile::with_key`], for a certificate that only another program judges. It can have
+    /// version 1 or any extension, which rustls cannot parse.
+    ///
+    /// # Errors
+    /// A file lacks its part, the key has an unsupported type, or the two do not belong together.
+    pub fn with_key_unverified(&self, key: &Self) -> Result<Arc<CertifiedKey>, TlsError> {
+        // Each of the two parsers refuses some certificates that the other one reads.
+        if let Ok(certified) = self.with_key(key) {
+            return Ok(certified);
+        }
+        let (chain, signer) = (
+            self.certificates()?,
+            provider().key_provider.load_private_key(key.key()?),
+        );
+        let signer = signer.map_err(|error| key.unusable(format!("{error}. {SUPPORTED_KEYS}")))?;
+        let certified = public_key(&chain[0]).map_err(|error| self.unusable(error))?;
+        if signer.public_key().is_some_and(|own| own != certified) {
+            return Err(key.unusable(format!("it is not the key of {}", self.path.display())));
+        }
+        Ok(CertifiedKey::new(chain, signer).into())
+    }
+
     /// The CAs in the file.
     ///
     /// # Errors
@@ -118,6 +146,19 @@ impl PemFile {
             expected,
         }
     }
+}
+
+/// The public key of a certificate of any version.
+///
+/// # Errors
+/// The certificate is damaged.
+pub fn public_key(certificate: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'static>, der::Error> {
+    let parsed = Certificate::from_der(certificate)?;
+    Ok(parsed
+        .tbs_certificate()
+        .subject_public_key_info()
+        .to_der()?
+        .into())
 }
 
 /// The text of a file in PEM format.

@@ -31,7 +31,7 @@ pub use client::{ClientFiles, ClientTls};
 pub use connector::{ConnectError, Connector, tcp_connector};
 pub use error::TlsError;
 pub use expiry::Expiry;
-pub use files::{CertificateFiles, PemFile, provider, read_pem};
+pub use files::{CertificateFiles, PemFile, SUPPORTED_KEYS, provider, public_key, read_pem};
 pub use identity::{Identity, Subject};
 pub use node::{Accepted, NodeTls};
 pub use stream::Stream;

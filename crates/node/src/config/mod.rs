@@ -46,7 +46,7 @@ pub use layers::{Loaded, Override, Sources, load};
 pub use security::{SecurityConfig, SecurityMode};
 pub(crate) use security::{expiry_warnings, warning_period, warning_time};
 pub use settings::Setting;
-pub use webhooks::{Proxy, WebhooksConfig};
+pub use webhooks::WebhooksConfig;
 
 /// The validated configuration of a node.
 #[derive(Clone, Debug)]

@@ -133,7 +133,9 @@ fn value(config: &Config, key: &str) -> Option<String> {
         "history.max_bytes" => Some(history.max_bytes.to_string()),
         "webhooks.dashboard_url" => webhooks.dashboard_url.clone(),
         "webhooks.https_proxy" => webhooks.https_proxy.as_ref().map(ToString::to_string),
-        "webhooks.no_proxy" => Some(webhooks.no_proxy.join(",")),
+        "webhooks.no_proxy" => {
+            Some(Vec::from_iter(webhooks.no_proxy.iter().map(ToString::to_string)).join(","))
+        }
         _ => {
             let name = key.strip_prefix("defaults.")?;
             let option = OPTIONS.iter().find(|option| option.name == name)?;

@@ -19,7 +19,8 @@ use crate::caller::bodies::{Download, Relay, Source, Upload};
 use crate::caller::state::{Phase, State, Uploaded};
 use crate::limits::{CONTINUE_TIMEOUT, MAX_HEAD_BYTES};
 use crate::message::division::HeadStart;
-use crate::message::{head, headers, responses};
+use crate::message::location::Location;
+use crate::message::{cookies, head, headers, responses};
 use crate::problem::{Kind, Problem};
 
 /// The connection polls this again when it has set [`State::expired`].
@@ -146,23 +147,10 @@ async fn forward(
     let status = response.status();
     check_response(status, response.headers_mut())?;
     let keep_alive = headers::keep_alive(response.headers());
-    let is_redirect = matches!(status.as_u16(), 301..=303 | 307 | 308);
-    if is_redirect
-        && let Some(location) = response.headers().get(header::LOCATION)
-        && let Some(target) =
-            (shared.settings.upstream).own_target(location.as_bytes(), start.path_and_query())
-        && let Some(call) = &mut state.lock().call
-    {
-        call.on_redirect(target);
-    }
-    // A caller that names the upstream sends its next request here in any case.
-    if is_redirect
-        && shared.settings.rewrites_redirects
-        && !start.is_absolute
-        && let Some(location) = response.headers_mut().get_mut(header::LOCATION)
-        && let Some(path) = shared.settings.upstream.through_proxy(location.as_bytes())
-    {
-        *location = path;
+    handle_location(shared, state, start, &mut response);
+    // A caller that names the upstream keeps its cookies under that name.
+    if !start.is_absolute {
+        cookies::add_receipts(response.headers_mut(), &shared.settings.upstream.cookie_owner);
     }
     headers::remove_private(response.headers_mut());
     *response.version_mut() = Version::HTTP_11;
@@ -174,6 +162,39 @@ async fn forward(
             is_success: status.is_success(),
         })
     }))
+}
+
+/// Tells the call where a redirect leads, and rewrites the header for the caller.
+fn handle_location(
+    shared: &Shared,
+    state: &Mutex<State>,
+    start: &HeadStart,
+    response: &mut Response<Incoming>,
+) {
+    let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
+    let Some(header) = response.headers_mut().get_mut(header::LOCATION) else {
+        return;
+    };
+    let Some(location) = Location::resolve(
+        &shared.settings.upstream,
+        header.as_bytes(),
+        start.path_and_query(),
+    ) else {
+        return;
+    };
+    if is_redirect
+        && let Some(target) = location.upstream_target()
+        && let Some(call) = &mut state.lock().call
+    {
+        call.on_redirect(target);
+    }
+    // A caller that names the upstream resolves the header correctly, and comes back here.
+    if shared.settings.rewrites_redirects
+        && !start.is_absolute
+        && let Some(rewritten) = location.for_caller(is_redirect)
+    {
+        *header = rewritten;
+    }
 }
 
 fn begin(state: &mut State, request: &Request<Incoming>) -> Result<HeadStart, Problem> {
@@ -224,6 +245,7 @@ fn pass_interim(state: &mut State, status: StatusCode, all: &HeaderMap) {
     if state.phase == Phase::Waiting && !state.has_output && state.splice.waiting() < MAX_HEAD_BYTES {
         let mut all = all.clone();
         headers::remove_private(&mut all);
+        cookies::remove(&mut all);
         state
             .splice
             .replace(0, &headers::block(&format!("HTTP/1.1 {status}"), &all));

@@ -6,6 +6,7 @@
 use httparse::Header;
 
 use crate::message::chunks::Body;
+use crate::message::cookies;
 use crate::message::head::{Head, starts_with};
 use crate::message::headers::{is_private, items};
 use crate::message::origin::Origin;
@@ -80,6 +81,12 @@ pub(crate) fn divide(
     } else if !head.is_http_11 && is_named("keep-alive") {
         for_hyper.extend(b"Connection: keep-alive\r\n");
     }
+    let all_cookies = head
+        .headers
+        .iter()
+        .filter(|header| header.name.eq_ignore_ascii_case("cookie"));
+    let all_cookies = all_cookies.map(|header| header.value);
+    let has_receipts = !is_named("cookie") && all_cookies.clone().any(cookies::has_receipt);
     let (mut wants_trailers, mut has_login) = (false, false);
     for Header { name, value } in head.headers {
         let is = |known: &str| name.eq_ignore_ascii_case(known);
@@ -88,7 +95,7 @@ pub(crate) fn divide(
             is("authorization") && (starts_with(value, b"ntlm ") || starts_with(value, b"negotiate "));
         let to = if is("transfer-encoding") || (is("content-length") && head.body != Body::Ended) {
             &mut *for_hyper
-        } else if is("host") || is_private(name) || is_named(name) {
+        } else if is("host") || is_private(name) || is_named(name) || (has_receipts && is("cookie")) {
             continue;
         } else if is("expect") || is("trailer") {
             &mut *for_hyper
@@ -96,6 +103,9 @@ pub(crate) fn divide(
             &mut start
         };
         append(to, [name.as_bytes(), b": ", value, b"\r\n"]);
+    }
+    if has_receipts && let allowed @ [_, ..] = &cookies::for_upstream(all_cookies, &origin.cookie_owner)[..] {
+        append(&mut start, [b"Cookie: ", allowed, b"\r\n"]);
     }
     if wants_trailers {
         start.extend(b"TE: trailers\r\n");

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use http::uri::Authority;
 use http::{HeaderValue, Uri};
 
+use crate::message::cookies::Owner;
 use crate::problem::{Kind, Problem};
 
 /// The URL of an upstream: `http` or `https`, a host, and perhaps a port and a base path.
@@ -13,11 +14,13 @@ use crate::problem::{Kind, Problem};
 pub struct Origin {
     pub(crate) url: Uri,
     pub(crate) is_tls: bool,
-    port: u16,
+    pub(crate) port: u16,
     /// The header `Host`. It leaves out the scheme's default port.
     pub(crate) host_header: HeaderValue,
     /// It does not end with a slash.
-    base: String,
+    pub(super) base: String,
+    /// Marks the cookies that this upstream sets.
+    pub(crate) cookie_owner: Owner,
 }
 
 /// Why a text is not the URL of an upstream.
@@ -65,6 +68,7 @@ impl FromStr for Origin {
         Ok(Self {
             is_tls,
             port,
+            cookie_owner: Owner::of(is_tls, authority.host(), port),
             host_header: HeaderValue::from_str(host).map_err(|_| OriginError::Host)?,
             base: url.path().trim_end_matches('/').to_owned(),
             url,
@@ -104,48 +108,6 @@ impl Origin {
         Ok(Target { path, host })
     }
 
-    /// The path at the proxy for the `Location` of a redirect. `None`: it leads elsewhere.
-    pub(crate) fn through_proxy(&self, location: &[u8]) -> Option<HeaderValue> {
-        let of_own_scheme = || Some((self.is_tls, location.strip_prefix(b"//")?));
-        let path = match split_scheme(location).or_else(of_own_scheme) {
-            Some((is_tls, rest)) => {
-                let (authority, path) = split_authority(rest);
-                // With another scheme or port, the same request would be redirected again.
-                self.host_if_own(authority, is_tls)
-                    .filter(|_| is_tls == self.is_tls)?;
-                path
-            }
-            None if location.starts_with(b"/") && !self.base.is_empty() => location,
-            None => return None,
-        };
-        let rest = path.strip_prefix(self.base.as_bytes())?;
-        let mut segments = rest.split(|byte| b"/?#".contains(byte));
-        let leaves_base = !self.base.is_empty() && segments.any(|segment| segment == b"..");
-        match rest {
-            _ if leaves_base => None,
-            // A caller would take these for the name of a host.
-            [b'/', b'/' | b'\\' | b'\t', ..] => None,
-            [b'/', ..] => HeaderValue::from_bytes(rest).ok(),
-            [] | [b'?' | b'#', ..] => HeaderValue::from_bytes(&[b"/", rest].concat()).ok(),
-            _ => None,
-        }
-    }
-
-    /// The path and query at this upstream to which a `Location` leads from those of its request.
-    /// `None`: it leads elsewhere.
-    pub(crate) fn own_target(&self, location: &[u8], from: &[u8]) -> Option<Vec<u8>> {
-        let location = location.split(|byte| *byte == b'#').next()?;
-        let from = from.split(|byte| *byte == b'?').next()?;
-        match location {
-            _ if split_scheme(location).is_some() || location.starts_with(b"//") => {
-                Some([self.base.as_bytes(), self.through_proxy(location)?.as_bytes()].concat())
-            }
-            [b'/', ..] => Some(location.to_vec()),
-            [b'?', ..] => Some([from, location].concat()),
-            _ => Some([&from[..=from.iter().rposition(|byte| *byte == b'/')?], location].concat()),
-        }
-    }
-
     /// A caller says `http://` for an upstream with TLS, because it would otherwise send `CONNECT`.
     /// So the default ports of both schemes are the same here.
     fn host_if_own(&self, authority: &[u8], is_tls: bool) -> Option<HeaderValue> {
@@ -164,7 +126,7 @@ impl Origin {
 }
 
 /// Whether the scheme is `https`, and the text after it.
-fn split_scheme(url: &[u8]) -> Option<(bool, &[u8])> {
+pub(super) fn split_scheme(url: &[u8]) -> Option<(bool, &[u8])> {
     let after = |scheme: &[u8]| {
         let (start, rest) = url.split_at_checked(scheme.len())?;
         start.eq_ignore_ascii_case(scheme).then_some(rest)
@@ -238,35 +200,6 @@ mod tests {
             assert_eq!(resolved(upstream, target), Err(Kind::WrongHost), "{target}");
         }
         assert_eq!(resolved("http://a", "ftp://a/"), Err(Kind::BadRequest));
-    }
-
-    #[test]
-    fn only_a_location_below_the_upstream_leads_through_the_proxy() {
-        for (upstream, location, expected) in [
-            ("https://a", "https://a/b/?c=/#d", Some("/b/?c=/#d")),
-            ("https://a", "HTTPS://A:443?b", Some("/?b")),
-            ("https://a/v1", "//a/v1/b", Some("/b")),
-            ("https://a/v1", "/v1/v1/b", Some("/v1/b")),
-            ("http://[::1]:81/v1", "http://[::1]:81/v1", Some("/")),
-            ("https://a", "/b", None),
-            ("https://a/v1", "v1/b", None),
-            ("https://a/v1", "/v10/b", None),
-            ("https://a/v1", "https://a/b", None),
-            ("https://a/v1", "/v1/../b", None),
-            ("https://a/v1", "/v1//b.example", None),
-            ("https://a", "https://a/\\b.example", None),
-            ("https://a", "https://a.b/", None),
-            ("https://a", "https://a:81/", None),
-            ("https://a", "https://u@a/", None),
-            ("https://a", "http://a/", None),
-            ("http://a", "https://a/", None),
-        ] {
-            let found = upstream
-                .parse::<Origin>()
-                .unwrap()
-                .through_proxy(location.as_bytes());
-            assert_eq!(found, expected.map(HeaderValue::from_static), "{location}");
-        }
     }
 
     #[test]

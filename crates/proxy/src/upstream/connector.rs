@@ -1,27 +1,29 @@
 //! Opens connections. It knows only the upstream's address, so no request can go elsewhere.
 
 use std::error::Error;
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use http::Uri;
+use brama_tunnel::ForwardProxy;
 use http_body::Body;
 use tokio::net::TcpStream;
 
+use crate::message::origin::Origin;
 use crate::problem::{Kind, Problem};
 use crate::settings::Settings;
 use crate::upstream::dialer::Dialer;
-use crate::upstream::forward_proxy::{ForwardProxy, Way};
+use crate::upstream::forward_proxy::Way;
 use crate::upstream::link::{Link, begin, no_connection};
 use crate::upstream::tls::Tls;
 
 /// The kernel would take megabytes of an upload. The timeout would then begin long before a slow
-/// upstream has the end of the body.
+/// upstream has the end of the body. The limit does not apply to bytes that are in flight.
 #[cfg(target_os = "linux")]
-const MAX_UNSENT_BYTES: u32 = 128 * 1024;
+const MAX_UNSENT_BYTES: u32 = 16 * 1024;
 
 pub(crate) struct Connector {
-    url: Uri,
+    upstream: Origin,
     dialer: Dialer,
     forward_proxy: Option<ForwardProxy>,
     tls: Option<Tls>,
@@ -33,7 +35,7 @@ pub(crate) struct Connector {
 impl Connector {
     pub(crate) fn new(settings: &Settings, own: SocketAddr, tls: Option<Tls>, way: Way) -> Self {
         Self {
-            url: settings.upstream.url.clone(),
+            upstream: settings.upstream.clone(),
             dialer: Dialer::new(settings.timeouts().fold(Duration::MAX, Duration::min)),
             forward_proxy: match way {
                 Way::Through(proxy) => Some(proxy),
@@ -62,8 +64,12 @@ impl Connector {
         B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
     {
         let stream = match &self.forward_proxy {
-            Some(proxy) => proxy.tunnel(self.dialer.clone(), self.url.clone()).await?,
-            None => (self.dialer.connect(&self.url).await).map_err(|error| no_connection(&error))?,
+            Some(proxy) => self.tunnel(proxy).await?,
+            None => (self
+                .dialer
+                .connect(self.upstream.host(), self.upstream.port)
+                .await)
+                .map_err(|error| no_connection(&error))?,
         };
         if self.is_own(&stream) {
             return Err(Kind::Loop.because("the upstream of this proxy is the proxy itself"));
@@ -74,6 +80,28 @@ impl Connector {
         match &self.tls {
             Some(tls) => begin(tls.connect(stream).await.map_err(|error| no_connection(&error))?).await,
             None => begin(stream).await,
+        }
+    }
+
+    /// The forward proxy gets the upstream's name, which this host may be unable to resolve.
+    async fn tunnel(&self, proxy: &ForwardProxy) -> Result<TcpStream, Problem> {
+        let (host, port) = (proxy.host(), proxy.port());
+        let failed = |cause: &dyn Display| {
+            Kind::UpstreamUnreachable.because(format!(
+                "cannot connect to the upstream through the forward proxy {host}:{port}: {cause}"
+            ))
+        };
+        let mut stream = self
+            .dialer
+            .connect(host, port)
+            .await
+            .map_err(|error| failed(&error))?;
+        match proxy
+            .tunnel(&mut stream, self.upstream.host(), self.upstream.port)
+            .await
+        {
+            Ok(()) => Ok(stream),
+            Err(error) => Err(failed(&format_args!("it {error}"))),
         }
     }
 

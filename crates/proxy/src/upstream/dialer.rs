@@ -1,25 +1,19 @@
 //! Opens a TCP connection to the first address of a host that answers, as in RFC 8305.
 //!
-//! The connector of hyper-util races only IPv6 against IPv4. Within a family, a silent address
-//! takes its whole share of the timeout.
+//! Unlike the connector of hyper-util, it remembers silent addresses and shares slow lookups.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, Shared};
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
-use http::Uri;
-use http::uri::Scheme;
-use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
-use tower_service::Service;
 
 /// An address has this long before the next one is tried too.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -29,13 +23,12 @@ const SILENT_FOR: Duration = Duration::from_secs(30);
 /// that all dependencies need, and a lost query delays few connections.
 const SHARED_LOOKUP: Duration = Duration::from_secs(1);
 
-/// It serves one host. Clones share what it has learned.
-#[derive(Clone)]
+/// It serves one host.
 pub(super) struct Dialer {
     head_start: Duration,
-    lookup: Arc<Mutex<Option<Lookup>>>,
+    lookup: Mutex<Option<Lookup>>,
     /// The addresses to try last, each with the end of that.
-    silent: Arc<Mutex<Vec<(SocketAddr, Instant)>>>,
+    silent: Mutex<Vec<(SocketAddr, Instant)>>,
 }
 
 struct Lookup {
@@ -49,16 +42,13 @@ impl Dialer {
     pub(super) fn new(timeout: Duration) -> Self {
         Self {
             head_start: HEAD_START.min(timeout / 4),
-            lookup: Arc::default(),
-            silent: Arc::default(),
+            lookup: Mutex::default(),
+            silent: Mutex::default(),
         }
     }
 
     /// The caller limits the time.
-    pub(super) async fn connect(&self, url: &Uri) -> io::Result<TcpStream> {
-        let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
-        let is_tls = url.scheme() == Some(&Scheme::HTTPS);
-        let port = url.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
+    pub(super) async fn connect(&self, host: &str, port: u16) -> io::Result<TcpStream> {
         let stream = match host.parse::<IpAddr>() {
             Ok(ip) => TcpStream::connect((ip, port)).await?,
             Err(_) => {
@@ -140,22 +130,6 @@ impl Lookup {
                 .boxed()
                 .shared(),
         }
-    }
-}
-
-/// For the tunnel through a forward proxy.
-impl Service<Uri> for Dialer {
-    type Response = TokioIo<TcpStream>;
-    type Error = io::Error;
-    type Future = BoxFuture<'static, io::Result<Self::Response>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, url: Uri) -> Self::Future {
-        let dialer = self.clone();
-        async move { dialer.connect(&url).await.map(TokioIo::new) }.boxed()
     }
 }
 

@@ -1,19 +1,11 @@
-//! The forward proxy of a company: which upstreams need it, and the tunnel through it.
+//! Decides from the environment whether connections to an upstream go through a forward proxy.
 
-use std::error::Error;
 use std::fmt;
 use std::net::IpAddr;
 
-use http::uri::Scheme;
-use http::{HeaderValue, Uri};
-use hyper_util::client::legacy::connect::proxy::Tunnel;
-use hyper_util::client::proxy::matcher::Matcher;
-use tokio::net::TcpStream;
-use tower_service::Service as _;
+use brama_tunnel::{Exception, ForwardProxy};
 
-use crate::problem::{Kind, Problem};
 use crate::settings::{Settings, StartError};
-use crate::upstream::dialer::Dialer;
 
 /// The variables that name a forward proxy. An empty text is like no variable.
 #[derive(Clone, Default)]
@@ -31,31 +23,27 @@ pub(crate) enum Way {
     Through(ForwardProxy),
 }
 
-pub(crate) struct ForwardProxy {
-    url: Uri,
-    authorization: Option<HeaderValue>,
-}
-
 impl ProxyVariables {
-    /// Reads them in upper case, or else in lower case.
+    /// Reads them in lower case, or else in upper case, as curl does.
     pub fn from_env() -> Self {
         let read = |names: [&str; 2]| {
             let mut values = names.into_iter().filter_map(|name| std::env::var(name).ok());
             values.find(|value| !value.is_empty()).unwrap_or_default()
         };
         Self {
-            https_proxy: read(["HTTPS_PROXY", "https_proxy"]),
-            no_proxy: read(["NO_PROXY", "no_proxy"]),
+            https_proxy: read(["https_proxy", "HTTPS_PROXY"]),
+            no_proxy: read(["no_proxy", "NO_PROXY"]),
         }
     }
 
     /// A wrong `HTTPS_PROXY` is an error only for an upstream that needs it.
     pub(crate) fn way_to(&self, settings: &Settings) -> Result<Way, StartError> {
         let upstream = &settings.upstream;
-        let ask = |proxy: &str| {
-            let matcher = Matcher::builder().https(proxy.trim()).no(&self.no_proxy);
-            matcher.build_lossy().intercept(&upstream.url)
-        };
+        // Other programs share this variable, so it can have entries in forms of their own.
+        let mut exceptions = self
+            .no_proxy
+            .split([',', ' ', '\t', '\n'])
+            .flat_map(str::parse::<Exception>);
         Ok(Way::Direct(if self.https_proxy.trim().is_empty() {
             "HTTPS_PROXY is not set"
         } else if settings.is_direct {
@@ -64,16 +52,14 @@ impl ProxyVariables {
             "HTTPS_PROXY is only for https"
         } else if is_this_host(upstream.host()) {
             "HTTPS_PROXY is not for this host's own addresses"
-        // The matcher skips a proxy that it cannot parse, so a valid one shows what is excluded.
-        } else if self.no_proxy.trim() == "*" || ask("http://localhost").is_none() {
+        } else if exceptions.any(|entry| entry.covers(upstream.host(), upstream.port)) {
             "NO_PROXY names it"
         } else {
-            let found = ask(&self.https_proxy).filter(|it| it.uri().scheme() == Some(&Scheme::HTTP));
-            let found = found.ok_or(StartError::ForwardProxy)?;
-            return Ok(Way::Through(ForwardProxy {
-                url: found.uri().clone(),
-                authorization: found.basic_auth().cloned(),
-            }));
+            return self
+                .https_proxy
+                .parse()
+                .map(Way::Through)
+                .map_err(StartError::ForwardProxy);
         }))
     }
 }
@@ -88,36 +74,16 @@ fn is_this_host(host: &str) -> bool {
     }
 }
 
-impl ForwardProxy {
-    /// The forward proxy gets the upstream's name, which this host may be unable to resolve.
-    pub(super) async fn tunnel(&self, dialer: Dialer, upstream: Uri) -> Result<TcpStream, Problem> {
-        let mut tunnel = Tunnel::new(self.url.clone(), dialer);
-        if let Some(authorization) = &self.authorization {
-            tunnel = tunnel.with_auth(authorization.clone());
-        }
-        match tunnel.call(upstream).await {
-            Ok(stream) => Ok(stream.into_inner()),
-            Err(error) => Err(Kind::UpstreamUnreachable.because(format!(
-                "cannot connect to the upstream through {self}: {}",
-                error.source().unwrap_or(&error)
-            ))),
-        }
-    }
-}
-
-/// Without its credentials.
-impl fmt::Display for ForwardProxy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (host, port) = (self.url.host().unwrap_or_default(), self.url.port_u16());
-        write!(f, "the forward proxy {host}:{}", port.unwrap_or(80))
-    }
-}
-
 impl fmt::Display for Way {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Direct(reason) => write!(f, "directly, because {reason}"),
-            Self::Through(proxy) => write!(f, "through {proxy}, because HTTPS_PROXY names it"),
+            Self::Through(proxy) => write!(
+                f,
+                "through the forward proxy {}:{}, because HTTPS_PROXY names it",
+                proxy.host(),
+                proxy.port()
+            ),
         }
     }
 }
@@ -163,6 +129,12 @@ mod tests {
             ("", "https://[::ffff:127.0.0.1]", "own addresses"),
             ("a, .bank.example", "https://api.bank.example", "NO_PROXY"),
             ("192.0.2.0/24", "https://192.0.2.1", "NO_PROXY"),
+            (
+                "<local> *.bank.example:8443",
+                "https://api.bank.example:8443",
+                "NO_PROXY",
+            ),
+            ("bank.example:8443", "https://bank.example", through),
             ("*", "https://192.0.2.1", "NO_PROXY"),
         ] {
             for proxy in ["http://ann:secret@p.example:3128/", "p.example:3128"] {

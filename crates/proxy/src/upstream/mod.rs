@@ -2,6 +2,7 @@
 
 pub(crate) mod connector;
 mod dialer;
+mod encrypted;
 pub(crate) mod forward_proxy;
 pub(crate) mod link;
 pub(crate) mod pool;

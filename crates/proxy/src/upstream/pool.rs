@@ -18,6 +18,7 @@ use crate::limits::{MAX_POOL_IDLE, POOL_IDLE};
 use crate::message::division::{HeadStart, PLAIN_LINE};
 use crate::problem::{Kind, Problem};
 use crate::upstream::connector::Connector;
+use crate::upstream::encrypted::Renegotiation;
 use crate::upstream::link::Link;
 use crate::upstream::socket::Output;
 
@@ -99,10 +100,13 @@ fn is_free<B>(link: &Link<B>) -> bool {
 }
 
 fn no_response(error: &hyper::Error) -> Problem {
+    let mut causes = std::iter::successors(error.source(), |error| (*error).source());
+    let of_tls = causes.find_map(|cause| cause.downcast_ref::<io::Error>()?.get_ref());
+    if of_tls.is_some_and(|cause| cause.is::<Renegotiation>()) {
+        return Kind::UpstreamUnreachable.because(Renegotiation.to_string());
+    }
     // With TLS 1.3, the upstream refuses a handshake only after the proxy has finished its part.
-    let causes = std::iter::successors(error.source(), |error| (*error).source());
-    let mut of_tls = causes.filter_map(|cause| cause.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref());
-    if let Some(rustls::Error::AlertReceived(alert)) = of_tls.next() {
+    if let Some(rustls::Error::AlertReceived(alert)) = of_tls.and_then(|cause| cause.downcast_ref()) {
         return Kind::UpstreamUnreachable.because(format!(
             "the upstream has ended TLS with the alert {alert:?}; it may want a client certificate, or another one"
         ));

@@ -4,16 +4,16 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use brama_tls::{PemFile, TlsError, provider};
+use brama_tls::{PemFile, SUPPORTED_KEYS, TlsError, provider};
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{AlertDescription, CertificateError, ClientConfig, Error, RootCertStore};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 
 use crate::settings::{Settings, StartError};
+use crate::upstream::encrypted::Encrypted;
 use crate::upstream::verifier::Verifier;
 
 /// Encrypts the connections to one upstream. Each uses the files as they are then.
@@ -75,16 +75,37 @@ impl Tls {
         }))
     }
 
-    pub(super) async fn connect(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+    pub(super) async fn connect(&self, stream: TcpStream) -> io::Result<Encrypted> {
         if self.files.ca.is_some() || self.files.own.is_some() {
             let files = self.files.clone();
             tokio::task::spawn_blocking(move || files.refresh()).await?;
         }
         let config = self.files.current.lock().config.clone();
-        TlsConnector::from(config)
+        let connected = TlsConnector::from(config)
             .connect(self.name.clone(), stream)
-            .await
+            .await;
+        connected.map(Encrypted).map_err(with_advice)
     }
+}
+
+/// Explains the errors of a handshake that curl would have completed.
+fn with_advice(error: io::Error) -> io::Error {
+    let advice = match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(Error::InvalidCertificate(CertificateError::Other(cause)))
+            if matches!(cause.0.downcast_ref(), Some(webpki::Error::UnsupportedCertVersion)) =>
+        {
+            "Its certificate has version 1, which is accepted only if the file in upstream_ca has that very certificate".to_owned()
+        }
+        Some(Error::InvalidCertificate(
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. },
+        )) => return io::Error::other(format!("its certificate has an unsupported signature, such as one with SHA-1. {SUPPORTED_KEYS}")),
+        Some(Error::AlertReceived(AlertDescription::HandshakeFailure)) => {
+            format!("It may want a client certificate, or have only CBC ciphers or an unsupported key. {SUPPORTED_KEYS}")
+        }
+        _ => return error,
+    };
+    io::Error::other(format!("{error}. {advice}"))
 }
 
 impl Files {
@@ -128,8 +149,9 @@ impl Contents {
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match &self.own {
-            Some((certificate, key)) => builder
-                .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(certificate.with_key(key)?))),
+            Some((certificate, key)) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(
+                certificate.with_key_unverified(key)?,
+            ))),
             None => builder.with_no_client_auth(),
         };
         config.alpn_protocols = vec![b"http/1.1".to_vec()];

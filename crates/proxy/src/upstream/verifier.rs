@@ -1,25 +1,28 @@
 //! Accepts a certificate of a trusted CA, or one that the file of CAs has itself, as curl does.
 //!
 //! `openssl req -x509` marks a self-signed certificate as a CA, and names its host only in the
-//! subject. webpki refuses both.
+//! subject. `openssl x509 -req` made version 1 before OpenSSL 3.2. webpki refuses all three.
 
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{VerifierBuilderError, WebPkiServerVerifier, verify_server_name};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
-use x509_cert::Certificate;
+use webpki::RawPublicKeyEntity;
 use x509_cert::der::Decode as _;
 use x509_cert::der::oid::db::rfc4519::COMMON_NAME;
 use x509_cert::der::oid::db::rfc5280::ID_CE_SUBJECT_ALT_NAME;
+use x509_cert::{Certificate, Version};
 
 #[derive(Debug)]
 pub(super) struct Verifier {
     chains: Arc<WebPkiServerVerifier>,
     /// The certificates that need no issuer.
     listed: Vec<CertificateDer<'static>>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl Verifier {
@@ -27,8 +30,12 @@ impl Verifier {
         roots: Arc<RootCertStore>,
         listed: Vec<CertificateDer<'static>>,
     ) -> Result<Self, VerifierBuilderError> {
-        let chains = WebPkiServerVerifier::builder_with_provider(roots, brama_tls::provider()).build()?;
-        Ok(Self { chains, listed })
+        let provider = brama_tls::provider();
+        Ok(Self {
+            algorithms: provider.signature_verification_algorithms,
+            chains: WebPkiServerVerifier::builder_with_provider(roots, provider).build()?,
+            listed,
+        })
     }
 }
 
@@ -50,14 +57,35 @@ fn check_listed(der: &CertificateDer<'_>, name: &ServerName<'_>, now: UnixTime) 
     }
     let has_names =
         (fields.extensions().into_iter().flatten()).any(|it| it.extn_id == ID_CE_SUBJECT_ALT_NAME);
-    let mut subject = fields.subject().iter();
-    let host = name.to_str();
-    if !has_names
-        && subject.any(|it| it.oid == COMMON_NAME && it.value.value().eq_ignore_ascii_case(host.as_bytes()))
-    {
+    if has_names {
+        return verify_server_name(&ParsedCertificate::try_from(der)?, name);
+    }
+    let common_names = fields.subject().iter().filter(|it| it.oid == COMMON_NAME);
+    let presented: Vec<_> = common_names
+        .map(|it| String::from_utf8_lossy(it.value.value()).into_owned())
+        .collect();
+    if presented.iter().any(|pattern| is_named(name, pattern)) {
         return Ok(());
     }
-    verify_server_name(&ParsedCertificate::try_from(der)?, name)
+    let expected = name.to_owned();
+    Err(CertificateError::NotValidForNameContext { expected, presented }.into())
+}
+
+/// A wildcard stands for the first label of a name, and needs at least two labels after it.
+fn is_named(name: &ServerName<'_>, pattern: &str) -> bool {
+    let host = name.to_str();
+    match (pattern.strip_prefix("*."), name) {
+        (Some(domain), ServerName::DnsName(_)) if domain.contains('.') => {
+            (host.split_once('.')).is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain))
+        }
+        _ => host.eq_ignore_ascii_case(pattern),
+    }
+}
+
+/// The key of a certificate of version 1, from which rustls cannot check a signature itself.
+fn key_of_version_1(der: &CertificateDer<'_>) -> Option<SubjectPublicKeyInfoDer<'static>> {
+    let version = Certificate::from_der(der).ok()?.tbs_certificate().version();
+    brama_tls::public_key(der).ok().filter(|_| version == Version::V1)
 }
 
 impl ServerCertVerifier for Verifier {
@@ -92,8 +120,23 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains
-            .verify_tls12_signature(message, certificate, signature)
+        let Some(key) = key_of_version_1(certificate) else {
+            return self
+                .chains
+                .verify_tls12_signature(message, certificate, signature);
+        };
+        let key = RawPublicKeyEntity::try_from(&key).map_err(|_| CertificateError::BadEncoding)?;
+        // In TLS 1.2, a scheme of ECDSA does not name the curve.
+        let schemes = self
+            .algorithms
+            .mapping
+            .iter()
+            .filter(|(scheme, _)| *scheme == signature.scheme);
+        let mut algorithms = schemes.flat_map(|(_, algorithms)| *algorithms);
+        match algorithms.any(|it| key.verify_signature(*it, message, signature.signature()).is_ok()) {
+            true => Ok(HandshakeSignatureValid::assertion()),
+            false => Err(CertificateError::BadSignature.into()),
+        }
     }
 
     fn verify_tls13_signature(
@@ -102,8 +145,12 @@ impl ServerCertVerifier for Verifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains
-            .verify_tls13_signature(message, certificate, signature)
+        match key_of_version_1(certificate) {
+            Some(key) => verify_tls13_signature_with_raw_key(message, &key, signature, &self.algorithms),
+            None => self
+                .chains
+                .verify_tls13_signature(message, certificate, signature),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -28,9 +28,10 @@ async fn only_hop_by_hop_headers_are_removed_and_none_is_added() {
         )
         .await;
     let head = caller.head().await;
-    assert!(head.starts_with("HTTP/1.1 302 Gone Fishing\n") && head.contains("b=1\nSet-Cookie: a=2"));
+    assert!(head.starts_with("HTTP/1.1 302 Gone Fishing\n") && head.find("b=1") < head.find("a=2"));
+    let without_receipts: Vec<_> = head.lines().filter(|line| !line.contains(": brama.")).collect();
     assert_eq!(
-        sorted(&head),
+        sorted(&without_receipts.join("\n")),
         "Content-Length: 0|ETag: x|Location: http://elsewhere.example/|Set-Cookie: a=2|Set-Cookie: b=1",
         "an absolute link is neither followed nor changed"
     );
@@ -101,10 +102,13 @@ async fn an_absolute_url_of_the_upstream_and_the_asterisk_get_no_base_path() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_redirect_to_the_upstream_leads_through_the_proxy() {
+async fn a_location_leads_to_the_resource_that_the_upstream_meant() {
     for (rewrites, target, status, location, expected) in [
         (true, "/a", 307, "http://HOST/v1/items/?a", "/items/?a"),
         (true, "/a", 303, "/v1/items/", "/items/"),
+        (true, "/a", 308, "/v2/items", "http://HOST/v2/items"),
+        (true, "/a", 202, "/v1/jobs/7", "/jobs/7"),
+        (false, "/a", 308, "/v2/items", "/v2/items"),
         (
             true,
             "/a",

@@ -155,7 +155,7 @@ async fn a_forward_proxy_gets_the_name_and_its_refusal_names_it_without_its_pass
     forward_proxy.send("HTTP/1.1 407 Who\n\n").await;
     let response = caller.message().await;
     let cause = format!(
-        "the forward proxy {}: tunnel error: proxy authorization required",
+        "the forward proxy {}: it answered with the status 407",
         test.host()
     );
     assert!(

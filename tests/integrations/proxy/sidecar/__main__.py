@@ -5,7 +5,7 @@ import sys
 import time
 from contextlib import ExitStack
 
-from . import aws, company, deployment, file, fleet, programs, reference, sdks, troubles
+from . import aws, certificates, company, deployment, file, fleet, programs, reference, sdks, secrets, troubles
 from .stage import Stage
 
 CHECKS = {
@@ -18,6 +18,9 @@ CHECKS = {
     "reloads": file.check_reloads,
     "token": file.check_token,
     "company": company.check,
+    "certificates": certificates.check,
+    "secrets": secrets.check,
+    "slow-upload": troubles.check_slow_upload,
     "systemd": deployment.check_unit,
     "kubernetes": deployment.check_manifest,
     "reference": reference.check,

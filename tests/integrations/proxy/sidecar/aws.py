@@ -53,7 +53,7 @@ def check_scope(stage: Stage, scope: str, tls: bool) -> None:
     upstream = stage.upstream(amazon, tls)
     proxy = stage.proxy([*command_of("dynamodb"), "--scope", scope], upstream)
     page: dict[str, Any] = {}
-    addresses = {"dynamodb.eu-west-1.amazonaws.com": upstream.host, "http://127.0.0.5:8404": proxy.url}
+    addresses = {"dynamodb.eu-west-1.amazonaws.com": upstream.host, "http://127.0.0.1:8404": proxy.url}
     exec(relocate(example("python", "boto3"), addresses), page)
     dynamodb = page["dynamodb"]
 

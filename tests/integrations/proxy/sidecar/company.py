@@ -79,7 +79,7 @@ def check(stage: Stage) -> None:
     (folder / "tinyproxy.conf").write_text(settings)
     serve(stage, tinyproxy, ["tinyproxy", "-d", "-c", f"{folder}/tinyproxy.conf"], names)
 
-    addresses = {"127.0.0.7:8406": f"{HOST}:0", "api.bank.example": host}
+    addresses = {"127.0.0.1:8406": f"{HOST}:0", "api.bank.example": host}
     page = adapted(example("toml", "client_cert"), "company", addresses)
     keys = 'upstream_ca = "bank.crt"\ndirect = true\n'
     text = (
@@ -103,7 +103,7 @@ def check(stage: Stage) -> None:
         assert ai.chat.completions.create(**QUESTION).choices[0].message.content == "Hello"
     for program in ("aws s3 cp", "rclone copy"):
         services.files.clear()
-        copy(folder, program, {"127.0.0.6:8405": f"{HOST}:{port}", "s3.eu-west-1.amazonaws.com": host}, names)
+        copy(folder, program, {"127.0.0.1:8405": f"{HOST}:{port}", "s3.eu-west-1.amazonaws.com": host}, names)
         assert services.files["/files/report.csv"] == REPORT
     assert f"CONNECT {host} HTTP/1.1" in log.read_text()
     check_silent_address(stage, names)

@@ -41,7 +41,7 @@ def check(stage: Stage) -> None:
     payments, search = proxy.ports
 
     def rejecter(path: str) -> str | None:
-        return send(search, path, host="127.0.0.2")[0].getheader("Brama-Circuit")
+        return send(search, path)[0].getheader("Brama-Circuit")
 
     until(lambda: rejecter("/exports/7"), "file / search-exports")
     assert rejecter("/exports2") is None

@@ -15,9 +15,9 @@ from conformance.expect import PATIENCE, until
 from conformance.ports import HOST, reserve
 
 
-def send(port: int, path: str, form: str | None = None, host: str = HOST) -> tuple[HTTPResponse, str]:
+def send(port: int, path: str, form: str | None = None) -> tuple[HTTPResponse, str]:
     """Makes a GET, or a POST of the form. Returns the response and its body."""
-    with closing(HTTPConnection(host, port, timeout=PATIENCE)) as connection:
+    with closing(HTTPConnection(HOST, port, timeout=PATIENCE)) as connection:
         connection.request("POST" if form else "GET", path, form)
         response = connection.getresponse()
         return response, response.read().decode()

@@ -62,7 +62,7 @@ def check(stage: Stage) -> None:
     to_openai = stage.proxy(command_of("openai"), of_openai)
     to_stripe = stage.proxy(command_of("stripe"), of_stripe)
     page: dict[str, Any] = {}
-    addresses = {"http://127.0.0.3:8402": to_openai.url, "http://127.0.0.4:8403": to_stripe.url}
+    addresses = {"http://127.0.0.1:8402": to_openai.url, "http://127.0.0.1:8403": to_stripe.url}
     exec(relocate(example("python", "openai"), addresses), page)
     completions = stage.owner.enter_context(page["ai"]).chat.completions
 

@@ -1,8 +1,10 @@
 """What the log says about an upstream that is down, and about one with a quota."""
 
+import socket
+import threading
 import time
 
-from conformance.expect import until
+from conformance.expect import PATIENCE, until
 from conformance.ports import HOST, reserve
 
 from .file import ADMIN, dependency
@@ -50,3 +52,24 @@ def check(stage: Stage) -> None:
     until(lambda: all([is_limited(proxy.ports[1]), is_limited(other.ports[0])]))
     until(lambda: "quota rejects calls" in other.log())
     assert "the dependency throttles calls" in other.log(), other.log()
+
+
+def check_slow_upload(stage: Stage) -> None:
+    """The upstream reads 60 kB a second, so the kernel's buffers alone outlast the timeout."""
+    size = 420_000
+    server = stage.owner.enter_context(socket.create_server((HOST, 0)))
+    server.settimeout(PATIENCE)
+
+    def read_slowly() -> None:
+        with server.accept()[0] as connection:
+            began, read = time.monotonic(), 0
+            while read < size and (piece := connection.recv(6000)):
+                read += len(piece)
+                time.sleep(max(0, began + read / 60_000 - time.monotonic()))
+            connection.sendall(b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n")
+            connection.recv(size)
+
+    threading.Thread(target=read_slowly, daemon=True).start()
+    text = dependency("slow", f"http://{HOST}:{server.getsockname()[1]}").replace(f'"{PATIENCE:.0f}s"', '"3s"')
+    response, body = send(stage.file_proxy("slow", ADMIN + text).ports[0], "/", "x" * size)
+    assert response.status == 200, body

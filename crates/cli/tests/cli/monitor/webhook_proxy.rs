@@ -95,7 +95,7 @@ fn https_goes_through_the_proxy_and_trusts_a_new_ca_after_sighup() {
     let heads = heads.lock().unwrap().clone();
     assert!(heads.contains(&format!("CONNECT {authority} HTTP/1.1")) && !heads.contains("private-path"));
     assert!(
-        heads.contains("proxy-authorization: Basic YW5uOmh1bnRlcjI="),
+        heads.contains("Proxy-Authorization: Basic YW5uOmh1bnRlcjI="),
         "{heads}"
     );
 

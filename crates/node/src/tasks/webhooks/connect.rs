@@ -9,11 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::Request;
-use http::header::{HOST, PROXY_AUTHORIZATION};
-use http_body_util::Empty;
-use hyper_util::rt::TokioIo;
+use brama_tunnel::ForwardProxy;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, RootCertStore};
@@ -22,9 +18,9 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::{Instant, timeout};
 use tokio_rustls::TlsConnector;
 
-use super::post::{Problem, drive};
+use super::post::Problem;
 use super::target::{Target, are_allowed};
-use crate::config::{Proxy, WebhooksConfig};
+use crate::config::WebhooksConfig;
 
 /// The time for one address, so that the next one has some left.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,7 +54,7 @@ impl Connector {
     pub(super) async fn connect(&self, target: &Target) -> Result<Box<dyn Stream>, Problem> {
         let proxy = self
             .config
-            .proxy_for(&target.host)
+            .proxy_for(&target.host, target.port)
             .filter(|_| target.is_encrypted);
         let resolved = resolve(&target.host, target.port);
         let addresses = match proxy {
@@ -70,13 +66,13 @@ impl Connector {
         if !are_allowed(&addresses) {
             return Err(Problem::Forbidden);
         }
-        let stream: Box<dyn Stream> = match proxy {
-            Some(proxy) => Box::new(tunnel(proxy, target).await?),
+        let stream = match proxy {
+            Some(proxy) => tunnel(proxy, target).await?,
             None if addresses.is_empty() => return Err(Problem::Unresolved),
-            None => Box::new(connect(addresses).await.map_err(Problem::Connect)?),
+            None => connect(addresses).await.map_err(Problem::Connect)?,
         };
         if !target.is_encrypted {
-            return Ok(stream);
+            return Ok(Box::new(stream));
         }
         let name = ServerName::try_from(target.host.clone()).map_err(|_| Problem::Url)?;
         match TlsConnector::from(self.tls().await?).connect(name, stream).await {
@@ -125,33 +121,14 @@ async fn connect(addresses: Vec<SocketAddr>) -> Result<TcpStream, ErrorKind> {
 }
 
 /// Asks a proxy for a connection. It gets the name of the host, because proxies allow by name.
-async fn tunnel(proxy: &Proxy, target: &Target) -> Result<impl Stream + use<>, Problem> {
-    let addresses = resolve(&proxy.host, proxy.port).await;
+async fn tunnel(proxy: &ForwardProxy, target: &Target) -> Result<TcpStream, Problem> {
+    let addresses = resolve(proxy.host(), proxy.port()).await;
     if addresses.is_empty() {
         return Err(Problem::ProxyUnresolved);
     }
-    let stream = connect(addresses).await.map_err(Problem::ProxyConnect)?;
-    let authority = match target.host.contains(':') {
-        true => format!("[{}]:{}", target.host, target.port),
-        false => format!("{}:{}", target.host, target.port),
-    };
-    let mut request = Request::connect(&authority).header(HOST, &authority);
-    if let Some(authorization) = &proxy.authorization {
-        request = request.header(PROXY_AUTHORIZATION, authorization);
-    }
-    let request = request.body(Empty::<Bytes>::new()).map_err(|_| Problem::Url)?;
-    let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(|_| Problem::ProxyNoResponse)?;
-    let upgrade = async {
-        let response = sender.send_request(request).await;
-        let response = response.map_err(|_| Problem::ProxyNoResponse)?;
-        if !response.status().is_success() {
-            return Err(Problem::ProxyStatus(response.status()));
-        }
-        let upgraded = hyper::upgrade::on(response).await;
-        upgraded.map(TokioIo::new).map_err(|_| Problem::ProxyNoResponse)
-    };
-    drive(connection.with_upgrades(), upgrade).await
+    let mut stream = connect(addresses).await.map_err(Problem::ProxyConnect)?;
+    let opened = proxy.tunnel(&mut stream, &target.host, target.port).await;
+    opened.map(|()| stream).map_err(Problem::Tunnel)
 }
 
 /// Trusts the CAs of the system. Reads files. `None`: it has none.

@@ -34,10 +34,8 @@ pub(crate) enum Problem {
     ProxyUnresolved,
     #[error("cannot connect to the proxy in webhooks.https_proxy: {0}")]
     ProxyConnect(ErrorKind),
-    #[error("the proxy in webhooks.https_proxy sent no HTTP response")]
-    ProxyNoResponse,
-    #[error("the proxy in webhooks.https_proxy answered with the status {}", .0.as_u16())]
-    ProxyStatus(StatusCode),
+    #[error("the proxy in webhooks.https_proxy {0}")]
+    Tunnel(brama_tunnel::TunnelError),
     #[error("the node finds no trusted CAs: install those of the system, or set SSL_CERT_FILE")]
     NoRoots,
     #[error("the certificate of the receiver is not trusted, has expired, or is for another host")]
@@ -144,7 +142,7 @@ async fn exchange(stream: impl Stream, request: Request<Full<Bytes>>) -> Result<
 }
 
 /// Runs a connection of hyper until it has the result of a request.
-pub(super) async fn drive<T>(connection: impl Future, request: impl Future<Output = T>) -> T {
+async fn drive<T>(connection: impl Future, request: impl Future<Output = T>) -> T {
     let mut request = std::pin::pin!(request);
     tokio::select! {
         result = &mut request => result,
