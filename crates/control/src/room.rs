@@ -6,17 +6,18 @@
 //!
 //! The first run of a nightly job leaves a one-off circuit too. The allowance keeps it. If its own
 //! service is crowding, the circuits with fewer calls go first.
+//!
+//! Removing a failing circuit ends its incident. So only the largest service gives those up, and
+//! only when they get no more calls.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::collections::{BTreeMap, BinaryHeap};
 
 use brama_core::command::offer::Offer;
 use brama_core::limits::MAX_OFFERED;
 use brama_core::machine::CircuitUse;
 use brama_core::{ClusterTime, Machine};
 
-/// A table is nearly full when less than one place in this many is left.
-const NEARLY_FULL_ONE_IN: u64 = 5;
 /// The allowance of a service is one place in this many, and at least [`MIN_ALLOWANCE`].
 const ALLOWANCE_ONE_IN: u64 = 100;
 const MIN_ALLOWANCE: u64 = 5;
@@ -26,18 +27,15 @@ const ONE_OFF_MS: u64 = 60 * 60_000;
 const MANY_CALLS: u64 = 10;
 /// Such a circuit must have been idle for this many milliseconds.
 const MIN_IDLE_MS: u64 = 60_000;
+/// A failing circuit with fewer calls must have been idle for this many milliseconds. Until
+/// [`MIN_IDLE_MS`], its place is reserved for the services that are not crowding.
+const MIN_FAILING_IDLE_MS: u64 = 10_000;
 /// Crowding services get none of the last offered places: one in this many.
 const RESERVED_ONE_IN: usize = 2;
 
-/// Whether the table is so full that operators must know, and that the leader makes offers. O(1).
-pub fn is_nearly_full(machine: &Machine) -> bool {
-    let limit = machine.limits().max_circuits;
-    machine.circuit_count() >= limit - limit / NEARLY_FULL_ONE_IN
-}
-
 /// The offer that must replace the current one. `None`: that is good enough. O(n log n).
 pub fn next_offer(machine: &Machine) -> Option<Offer> {
-    if !machine.feature_level().offers_circuits() || !is_nearly_full(machine) {
+    if !machine.feature_level().offers_circuits() || !machine.is_nearly_full() {
         return None;
     }
     let (current, next) = (machine.offer(), choose(machine));
@@ -46,15 +44,21 @@ pub fn next_offer(machine: &Machine) -> Option<Offer> {
     let is_short = left + possible.saturating_sub(next.reserved as usize) / 2 < possible;
     // A service has no more circuits to spare than the new offer says.
     let is_excessive = left > possible;
-    (is_short || is_excessive || current.crowding != next.crowding).then_some(next)
+    // Failing circuits have now been idle for so long that crowding services can take their places.
+    let is_released = current.reserved as usize >= left && (next.reserved as usize) < possible;
+    (is_short || is_excessive || is_released || current.crowding != next.crowding).then_some(next)
 }
 
 fn choose(machine: &Machine) -> Offer {
     let mut by_service = BTreeMap::<_, Vec<_>>::new();
     for circuit in machine.dispensable_circuits() {
-        if is_one_off(&circuit, machine) {
-            by_service.entry(circuit.service).or_default().push(circuit);
-        }
+        by_service.entry(circuit.service).or_default().push(circuit);
+    }
+    let largest = by_service.values().map(Vec::len).max();
+    for own in by_service.values_mut() {
+        let is_largest = Some(own.len()) == largest;
+        let is_over = |circuit: &_| is_largest && is_idle_for(circuit, MIN_FAILING_IDLE_MS, machine);
+        own.retain(|circuit| is_one_off(circuit, machine) && (!circuit.is_failing || is_over(circuit)));
     }
     let allowance = (machine.limits().max_circuits / ALLOWANCE_ONE_IN).max(MIN_ALLOWANCE);
     let has_excess = |own: &[CircuitUse]| own.len() as u64 > allowance;
@@ -64,25 +68,32 @@ fn choose(machine: &Machine) -> Offer {
     }
 
     let mut by_count: BinaryHeap<_> = by_service.iter().map(|(name, own)| (own.len(), *name)).collect();
-    let mut circuits = VecDeque::new();
+    let mut circuits = Vec::new();
     while circuits.len() < MAX_OFFERED
         && let Some((_, service)) = by_count.pop()
         && let Some(own) = by_service.get_mut(service)
     {
-        circuits.extend(own.pop().map(|circuit| circuit.id));
+        circuits.extend(own.pop());
         by_count.extend(has_excess(own).then_some((own.len(), service)));
     }
+    let is_recent = |circuit: &CircuitUse| circuit.is_failing && !is_idle_for(circuit, MIN_IDLE_MS, machine);
+    circuits.sort_by_key(is_recent);
+    let recent = circuits.iter().filter(|circuit| is_recent(circuit)).count();
     Offer {
         chosen_at: machine.time(),
-        reserved: circuits.len().div_ceil(RESERVED_ONE_IN) as u32,
-        circuits,
+        reserved: circuits.len().div_ceil(RESERVED_ONE_IN).max(recent) as u32,
+        circuits: circuits.iter().map(|circuit| circuit.id).collect(),
         crowding: by_service.into_keys().map(Into::into).collect(),
     }
 }
 
 fn is_one_off(circuit: &CircuitUse, machine: &Machine) -> bool {
-    let is_idle = || machine.stalls().deadline(circuit.used_at, MIN_IDLE_MS) <= machine.time();
-    circuit.used_at < circuit.registered_at.plus_ms(ONE_OFF_MS) && (calls(circuit) < MANY_CALLS || is_idle())
+    circuit.used_at < circuit.registered_at.plus_ms(ONE_OFF_MS)
+        && (calls(circuit) < MANY_CALLS || is_idle_for(circuit, MIN_IDLE_MS, machine))
+}
+
+fn is_idle_for(circuit: &CircuitUse, time_ms: u64, machine: &Machine) -> bool {
+    machine.stalls().deadline(circuit.used_at, time_ms) <= machine.time()
 }
 
 /// Those of an earlier life count too, because the cleanup removes a circuit between two nights.

@@ -430,6 +430,9 @@ pub struct Configure {
     /// Clearing removes only values that were set by hand, and never one of the code.
     #[serde(with = "crate::feature_level::since_9")]
     pub manual_only: bool,
+    /// Stored in the event.
+    #[serde(with = "crate::feature_level::since_15_or_left_out")]
+    pub reason: Option<Arc<str>>,
 }
 
 /// See [`Command::SetMode`].

@@ -173,6 +173,8 @@ impl FeatureLevel {
     /// - Clients report their [unanswered calls](crate::report::Unanswered). The status has the
     ///   fleet's, and they can be an incident.
     /// - A circuit without a declared policy takes the first one that a service declares.
+    /// - A full table can give up an offered circuit that is failing, which ends its incident.
+    /// - A change of a policy can have a reason.
     pub const FIFTEENTH: Self = Self(15);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::FIFTEENTH;
@@ -361,6 +363,8 @@ features! {
     counts_unanswered_calls: FIFTEENTH,
     /// A circuit without a declared policy takes the first one, also if other services call it.
     takes_first_policy: FIFTEENTH,
+    /// An offer can name circuits that are open or have an incident.
+    offers_failing_circuits: FIFTEENTH,
 }
 
 impl Default for FeatureLevel {

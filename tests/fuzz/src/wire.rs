@@ -197,6 +197,7 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
                 clear_configured_inactive_threshold,
                 release,
                 manual_only,
+                reason,
             } = &**configure;
             let mut clear = option_names(clear, clear_added);
             let threshold = brama_core::policy::GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD;
@@ -212,6 +213,7 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
                 if_revision: *if_revision,
                 release: *release,
                 manual_only: *manual_only,
+                reason: reason.as_deref().map(str::to_owned),
             };
             (CONFIGURE, message.encode_to_vec())
         }

@@ -138,6 +138,7 @@ impl Client {
             if_revision: None,
             release: false,
             manual_only: false,
+            reason: None,
         }
     }
 

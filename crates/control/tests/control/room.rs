@@ -181,7 +181,31 @@ fn level_13_gives_nothing_up_and_its_circuits_can_be_given_up_after_the_upgrade(
 }
 
 #[test]
-fn no_offer_removes_a_setting_or_an_incident() {
+fn only_the_idle_outages_of_the_largest_service_give_way() {
+    for level in [FeatureLevel::FOURTEENTH, FeatureLevel::NEWEST] {
+        let mut cluster = Cluster::new(level);
+        for number in 0..LIMIT {
+            let service = if number < 8 { "small" } else { "crawler" };
+            cluster.register(service, &number.to_string());
+            cluster.report(&number.to_string(), Failure, 5);
+        }
+        let wait = |cluster: &mut Cluster, seconds: u64| {
+            cluster.now = cluster.now.plus_ms(seconds * 1000);
+            cluster.report("8", Failure, 1);
+        };
+        assert!(!cluster.call("shop", "pay", 1), "all outages may still get calls");
+        wait(&mut cluster, 15);
+        assert_eq!(cluster.call("shop", "pay", 1), level == FeatureLevel::NEWEST);
+        assert_eq!(cluster.crawl("crawler", 3), 0);
+        wait(&mut cluster, 60);
+        assert_eq!(cluster.crawl("crawler", 3) == 3, level == FeatureLevel::NEWEST);
+        (0..LIMIT / 2).for_each(|job| _ = cluster.crawl(&format!("job-{job}"), 1));
+        assert!((0..=8).all(|number| cluster.has(&number.to_string())));
+    }
+}
+
+#[test]
+fn no_offer_removes_a_setting_or_a_manual_opening() {
     let mut cluster = Cluster::new(FeatureLevel::NEWEST);
     let policy = Policy::new().max_attempts(3);
     let by_operator = Register {
@@ -193,7 +217,13 @@ fn no_offer_removes_a_setting_or_an_incident() {
     for circuit in ["open", "configured", "forced", "in-file"] {
         cluster.register("crawler", circuit);
     }
-    cluster.report("open", Failure, 5);
+    let open = Command::Open {
+        name: name("open"),
+        expiry: None,
+        reason: None,
+        caller: Caller::default(),
+    };
+    cluster.apply(open).unwrap();
     let configure = Configure {
         name: Some(name("configured")),
         set: policy.clone(),

@@ -580,6 +580,7 @@ fn commands(level: FeatureLevel) -> Vec<Command> {
             clear_configured_inactive_threshold: false,
             release: false,
             manual_only: false,
+            reason: None,
         })),
         Command::Configure(Box::new(Configure {
             name: None,
@@ -592,6 +593,7 @@ fn commands(level: FeatureLevel) -> Vec<Command> {
             clear_configured_inactive_threshold: false,
             release: false,
             manual_only: false,
+            reason: None,
         })),
         Command::Report(ReportBatch {
             session: Some(SessionStamp { id: 77, sequence: 1 }),
@@ -716,6 +718,7 @@ fn commands_3(item: ReportItem) -> Vec<Command> {
             clear_configured_inactive_threshold: false,
             release: false,
             manual_only: false,
+            reason: None,
         }))
     };
     vec![

@@ -5,6 +5,7 @@
 //! | closed, without failures, and from level 13 without an incident | its own threshold | 1 |
 //! | closed, without an incident | its own threshold, if a new one needs its place | 11 |
 //! | closed, without settings | any time, if it is [offered](super::offers) for a new one | 14 |
+//! | failing, without settings | any time, if it is offered for a new one | 15 |
 //! | any other | the longer threshold, counted at most from the upgrade | 11 |
 //! | with a mode, a manual opening, or an opening without an end | never | |
 //!
@@ -24,6 +25,9 @@ use crate::types::time::ClusterTime;
 
 /// How often in the longer threshold a rejected request for a permit is written to the log.
 const USES_PER_THRESHOLD: u64 = 1000;
+/// In a nearly full table, such a request is written after this many milliseconds. The leader then
+/// never takes an outage that still gets calls for an idle one.
+const CROWDED_USE_INTERVAL_MS: u64 = 5000;
 
 /// The place for a new circuit.
 pub(super) enum Room {
@@ -171,7 +175,11 @@ impl Machine {
     pub fn needs_use(&self, name: &CircuitName, now: ClusterTime) -> bool {
         let is_outdated = |circuit: &Circuit| {
             let longer_ms = threshold_ms(self.state.effective_global_options(), true);
-            circuit.is_removable() && circuit.active_at.plus_ms(longer_ms / USES_PER_THRESHOLD) <= now
+            let mut interval_ms = longer_ms / USES_PER_THRESHOLD;
+            if self.is_nearly_full() {
+                interval_ms = interval_ms.min(CROWDED_USE_INTERVAL_MS);
+            }
+            circuit.is_removable() && circuit.active_at.plus_ms(interval_ms) <= now
         };
         self.state.feature_level.removes_unused_circuits()
             && self.circuit(name).is_some_and(|circuit| is_outdated(circuit))

@@ -33,7 +33,7 @@ impl Machine {
             &configure.clear_added,
             configure.manual_only,
         )?;
-        let mut changed = self.set_by_hand(id, &layers, &configure.set, &None, &configure.caller);
+        let mut changed = self.set_by_hand(id, &layers, &configure.set, &configure.reason, &configure.caller);
         if configure.release {
             changed |= self.stop_following(id, &configure.caller);
         }
@@ -198,7 +198,7 @@ impl Machine {
         self.remember_hand(&Target::Cluster, layers.hand);
         let changed = before != after;
         if changed || hidden.is_some() {
-            self.set_cluster_settings(after, &configure.caller, hidden);
+            self.set_cluster_settings(after, configure.reason.clone(), &configure.caller, hidden);
         }
         let policy = self.state.shown_policy(None);
         Ok(Reply::Configured {
@@ -211,6 +211,7 @@ impl Machine {
     pub(super) fn set_cluster_settings(
         &mut self,
         after: Settings,
+        reason: Option<Arc<str>>,
         caller: &Caller,
         layer_change: Option<Box<LayerChange>>,
     ) {
@@ -231,6 +232,7 @@ impl Machine {
         let event = Event {
             kind: EventKind::Configured,
             cause: Cause::Request,
+            reason,
             details: details.boxed(),
             ..Event::default()
         };

@@ -47,7 +47,12 @@ impl Machine {
         match target {
             Target::Cluster => {
                 self.remember_hand(target, change.hand.clone());
-                self.set_cluster_settings(change.after().merged(), caller, Some(Box::new(layer_change)));
+                self.set_cluster_settings(
+                    change.after().merged(),
+                    None,
+                    caller,
+                    Some(Box::new(layer_change)),
+                );
             }
             Target::Profile(name) => {
                 self.remember_hand(target, change.hand.clone());

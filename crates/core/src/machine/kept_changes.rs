@@ -31,7 +31,7 @@ impl Machine {
             self.configured_layers(&*self.find(name)?, set, clear, clear_added, configure.manual_only)?;
         let changed = self.layers_of_circuit(&*self.find(name)?).merged() != layers.merged();
         let after = self.with_layers(name, &layers);
-        self.set_kept_layers(name, &layers, &None, &configure.caller);
+        self.set_kept_layers(name, &layers, &configure.reason, &configure.caller);
         Ok(Reply::Configured {
             changed,
             policy: Box::new(self.state.shown_policy(after.as_ref())),

@@ -1,7 +1,7 @@
 //! Gives a new circuit the place of one that the leader has [offered](Offer).
 //!
 //! Which circuits are offered is a judgement of the leader. The state machine only checks that a
-//! removal loses nothing: no state, no page, and nothing that an operator or a file has set.
+//! circuit has not been used since, and that no operator or file has set anything on it.
 
 use std::sync::Arc;
 
@@ -17,6 +17,9 @@ use crate::status::mode::Mode;
 use crate::types::ids::{CircuitId, Name};
 use crate::types::time::ClusterTime;
 
+/// A table is nearly full when less than one place in this many is left.
+const NEARLY_FULL_ONE_IN: u64 = 5;
+
 /// How a circuit has been used.
 #[derive(Clone, Copy, Debug)]
 pub struct CircuitUse<'a> {
@@ -30,11 +33,19 @@ pub struct CircuitUse<'a> {
     pub used_at: ClusterTime,
     /// The calls that were reported since the registration.
     pub calls: u64,
+    /// Whether it rejects calls or has an incident, which its removal would end.
+    pub is_failing: bool,
     /// What the controller has stored, also before the cleanup last removed the circuit.
     pub answers: UsualAnswers,
 }
 
 impl Machine {
+    /// Whether the table is so full that operators must know, and that the leader makes offers.
+    pub fn is_nearly_full(&self) -> bool {
+        let limit = self.limits().max_circuits;
+        self.circuit_count() >= limit - limit / NEARLY_FULL_ONE_IN
+    }
+
     /// The service that has registered the most circuits, and their number. O(services). `None`:
     /// the service of no circuit is known, as below feature level 14.
     pub fn largest_service(&self) -> Option<(&Name, u64)> {
@@ -56,6 +67,7 @@ impl Machine {
                     registered_at: circuit.registered_at,
                     used_at: circuit.active_at,
                     calls: calls.into_iter().fold(0, u64::saturating_add),
+                    is_failing: self.is_failing(circuit),
                     answers: self.memory_of(circuit).answers,
                 }
             })
@@ -73,19 +85,26 @@ impl Machine {
         self.state.offer.circuits.len()
     }
 
-    /// Whether the removal of a circuit loses nothing but its counts.
-    fn is_dispensable(&self, circuit: &Circuit) -> bool {
+    fn is_failing(&self, circuit: &Circuit) -> bool {
         let now = self.state.time;
-        let is_quiet = circuit.is_closed_without_ramp(now)
-            && !circuit.has_suspensions(now)
-            && circuit.ongoing_incident().is_none()
-            && circuit.outages().is_empty();
+        !circuit.is_closed_without_ramp(now)
+            || circuit.has_suspensions(now)
+            || circuit.ongoing_incident().is_some()
+            || !circuit.outages().is_empty()
+    }
+
+    /// Whether the removal of a circuit loses nothing that an operator or a file has decided.
+    fn is_dispensable(&self, circuit: &Circuit) -> bool {
+        let allows_state = match self.state.feature_level.offers_failing_circuits() {
+            true => circuit.is_removable(),
+            false => !self.is_failing(circuit),
+        };
         let has_settings = circuit.mode() != Mode::Normal
             || circuit.configured().is_some()
             || circuit.registration() != Registration::default()
             || (self.state.entries).contains_key(&Target::Circuit(circuit.name.clone()));
         let mut bulks = self.state.bulk.pending().iter();
-        is_quiet && !has_settings && !bulks.any(|bulk| circuit.matches(&bulk.command.selector))
+        allows_state && !has_settings && !bulks.any(|bulk| circuit.matches(&bulk.command.selector))
     }
 
     fn is_still_offered(&self, id: CircuitId) -> bool {

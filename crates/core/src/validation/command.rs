@@ -97,6 +97,7 @@ fn validate_configure(configure: &Configure) -> Result<(), Refusal> {
     configure.set.validate()?;
     configure.global.validate()?;
     configure.caller.validate()?;
+    check_reason(configure.reason.as_deref())?;
     if let Some(name) = &configure.name {
         name.validate()?;
         if !configure.global.is_empty() {

@@ -49,8 +49,8 @@ macro_rules! scripts {
 scripts! {
     newest in "scripts":
     a_closed_circuit_has_a_grace_period
+    a_full_table_gives_up_failing_circuits
     a_full_table_gives_up_idle_circuits
-    a_full_table_gives_up_offered_circuits
     a_limit_is_divided
     a_rate_holds_without_the_worst_clients
     acquire
@@ -168,6 +168,7 @@ scripts! {
     a_class_stops_a_client_by_its_own_limit
     a_dead_dependency_gets_three_probes
     a_doubtful_probe_prolongs_no_outage
+    a_full_table_gives_up_offered_circuits
     a_mode_or_a_reset_ends_all_stops
     acquire
     adaptive

@@ -426,8 +426,8 @@ fn the_hashes_of_a_feature_level_never_change() {
         (
             FeatureLevel::FIFTEENTH,
             16,
-            8657868476387386880,
-            8978543028868236195,
+            10932734754099736735,
+            11183035618868839430,
         ),
     ];
     assert_eq!(pinned.len() as u32, FeatureLevel::NEWEST.number());

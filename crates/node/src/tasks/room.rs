@@ -35,7 +35,7 @@ pub(crate) async fn offer_circuits(replica: Replica) {
     loop {
         sleep(INTERVAL).await;
         let term = replica.leadership().borrow().term;
-        let Some(term) = term.filter(|_| replica.read(room::is_nearly_full)) else {
+        let Some(term) = term.filter(|_| replica.read(Machine::is_nearly_full)) else {
             last = None;
             continue;
         };
@@ -85,7 +85,7 @@ fn is_full(machine: &Machine) -> bool {
 
 /// The warning about a table that is nearly full, with the service that has the most circuits.
 pub(crate) fn problem(machine: &Machine) -> Option<v1::Problem> {
-    if !room::is_nearly_full(machine) {
+    if !machine.is_nearly_full() {
         return None;
     }
     let (count, limit) = (machine.circuit_count(), machine.limits().max_circuits);

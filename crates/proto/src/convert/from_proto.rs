@@ -139,6 +139,7 @@ pub fn configure(message: v1::ConfigureRequest) -> Result<Command, Refusal> {
         clear_configured_inactive_threshold: !threshold.is_empty(),
         release: message.release,
         manual_only: message.manual_only,
+        reason: reason(message.reason),
     })))
 }
 

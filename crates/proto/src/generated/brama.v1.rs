@@ -1267,6 +1267,9 @@ pub struct ConfigureRequest {
     /// level 9.
     #[prost(bool, tag = "9")]
     pub manual_only: bool,
+    /// Stored in the event, from feature level 15 on. Cut to 1,024 bytes.
+    #[prost(string, optional, tag = "10")]
+    pub reason: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConfigureResponse {
@@ -9444,6 +9447,9 @@ pub struct Client {
     /// It is no longer connected, usually because its process has ended.
     #[prost(bool, tag = "24")]
     pub gone: bool,
+    /// Only in ListCallersResponse: its last report with a slow call.
+    #[prost(message, optional, tag = "25")]
+    pub last_slow_at: ::core::option::Option<::prost_types::Timestamp>,
 }
 /// A client has stopped calling a closed circuit. It probes after each pause.
 #[derive(Clone, PartialEq, ::prost::Message)]

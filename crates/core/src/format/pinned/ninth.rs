@@ -198,6 +198,7 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
         clear_configured_inactive_threshold: false,
         release: false,
         manual_only: true,
+        reason: None,
     };
     Batch {
         time: TIME,

@@ -314,6 +314,7 @@ pub(crate) fn parse(command: &str, arguments: &mut Arguments<'_>) -> Result<Comm
                 clear_configured_inactive_threshold: false,
                 release: arguments.number("release")?.unwrap_or(false),
                 manual_only: arguments.number("manual_only")?.unwrap_or(false),
+                reason: None,
             }))
         }
         "batch" => batch(arguments)?,

@@ -49,6 +49,7 @@ pub(crate) struct ReferenceModel {
     has_level_11: bool,
     has_level_13: bool,
     pub(crate) has_level_14: bool,
+    has_level_15: bool,
     /// Whether the machine only estimates the calls of a client: see [`worst_clients`].
     pub(crate) is_beyond_bounds: bool,
     /// The rules that have decided something which no event shows.
@@ -92,6 +93,7 @@ pub(crate) struct Circuit {
     opening_reason: Option<Arc<str>>,
     /// The command that opened the circuit specified no expiry.
     opened_by_policy: bool,
+    opened_by_hand: bool,
     /// The random part of the open period.
     fraction: u64,
     active_at: ClusterTime,
@@ -159,6 +161,7 @@ impl ReferenceModel {
             has_level_11: level >= FeatureLevel::ELEVENTH,
             has_level_13: level >= FeatureLevel::THIRTEENTH,
             has_level_14: level >= FeatureLevel::FOURTEENTH,
+            has_level_15: level >= FeatureLevel::FIFTEENTH,
             defaults,
             ..Self::default()
         }
@@ -318,6 +321,7 @@ impl ReferenceModel {
             own,
             opening_reason: None,
             opened_by_policy: false,
+            opened_by_hand: false,
             fraction: 0,
             active_at: self.now,
             permits: Vec::new(),

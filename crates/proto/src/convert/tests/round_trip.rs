@@ -358,6 +358,7 @@ fn registrations_and_configurations_are_converted_with_all_fields() {
         if_revision: Some(9),
         release: false,
         manual_only: false,
+        reason: None,
     };
     let Ok(Command::Configure(all)) = configure(request) else {
         panic!("a configuration");

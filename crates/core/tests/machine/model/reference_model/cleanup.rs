@@ -48,13 +48,14 @@ impl ReferenceModel {
             };
             let circuit = &self.circuits[at];
             let has_ramp = circuit.ramp.is_some_and(|(end, _)| end > self.now);
+            let is_failing = circuit.has_incident() || has_ramp || !circuit.fleet.stops.is_empty();
+            let stays_open = circuit.status.state == StateName::Open
+                && (circuit.opened_by_hand || circuit.status.expires_at.is_none());
             let is_reserved = self.offer.circuits.len() - place <= self.offer.reserved as usize;
             self.reached.push(match circuit {
                 _ if is_crowding && is_reserved => "a place is reserved",
                 _ if circuit.active_at > self.offer.chosen_at => "an offered circuit was used",
-                _ if circuit.has_incident() || has_ramp || !circuit.fleet.stops.is_empty() => {
-                    "an offered circuit is in trouble"
-                }
+                _ if stays_open || (is_failing && !self.has_level_15) => "an offered circuit is in trouble",
                 _ if circuit.mode.is_some() || circuit.configured.is_some() => {
                     "an offered circuit has settings"
                 }

@@ -185,6 +185,7 @@ impl ReferenceModel {
         circuit.fleet.enter(StateName::Open);
         circuit.opening_reason.clone_from(&reason);
         circuit.opened_by_policy = expiry.is_none();
+        circuit.opened_by_hand = cause == Cause::Manual;
         circuit.opened_by_retry_after = self.has_level_7 && expiry.is_some() && cause != Cause::Manual;
         let until = circuit.status.expires_at;
         self.record(at, EventKind::CircuitOpened, cause, |event| {

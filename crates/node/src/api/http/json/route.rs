@@ -422,7 +422,7 @@ mod tests {
             expected(
                 "",
                 "",
-                "policy clear global actor origin if_revision release manual_only"
+                "policy clear global actor origin if_revision release manual_only reason"
             )
         );
         let selector = "selector.scope selector.identifier selector.metadata selector.states selector.modes";
