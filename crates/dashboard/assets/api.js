@@ -6,6 +6,8 @@ import { browserPath } from "./urls.js";
 /** @typedef {import("./types.js").Circuit} Circuit */
 
 const TIMEOUT_MS = 10_000;
+const NO_ANSWER = "This node does not answer.";
+const UNKNOWN_OUTCOME = "The change may have been made: check it before you repeat it.";
 
 /** @param {number} ms */
 export const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
@@ -40,20 +42,19 @@ export function send(path, options = {}) {
  * @param {string} method
  * @param {string} path
  * @param {object} [body]
+ * @param {string} [consequence] What it means if no answer comes.
  * @returns {Promise<any>}
  */
-export async function request(method, path, body) {
+export async function request(method, path, body, consequence = method === "GET" ? "" : UNKNOWN_OUTCOME) {
   const options = { method, signal: AbortSignal.timeout(TIMEOUT_MS) };
   const json = { headers: { "content-type": "application/json" }, body: JSON.stringify(body) };
   let response;
   try {
     response = await send(path, body ? { ...options, ...json } : options);
+    if (response.ok) return await response.json();
   } catch {
-    const text = "This node does not answer.";
-    const change = " The change may have been made: check it before you repeat it.";
-    throw new RequestError(method === "GET" ? text : text + change);
+    throw new RequestError(`${NO_ANSWER} ${consequence}`.trim());
   }
-  if (response.ok) return response.json();
   throw await problemOf(response);
 }
 

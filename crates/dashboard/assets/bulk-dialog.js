@@ -3,13 +3,14 @@
 import { Badge, useHealth } from "./badge.js";
 import { apply, previews } from "./bulk.js";
 import { needsAllRules } from "./class-rules.js";
-import { commandIn, isOverruled } from "./commands.js";
+import { commandIn, isOverruled, namesIn } from "./commands.js";
 import { Dialog, Duration, Expiry, Field, Name, Reason, Select, ignoreEnter, problemText, why } from "./dialog.js";
 import { counted, number, visible } from "./format.js";
 import { isListed, keyOf } from "./model.js";
 import { INHERIT, valuesOf } from "./policy.js";
+import { Actions } from "./rights.js";
 import { MODES, STATES } from "./state.js";
-import { html, useEffect, useRef, useState } from "./ui.js";
+import { html, useContext, useEffect, useRef, useState } from "./ui.js";
 
 /** @typedef {import("./bulk.js").Target} Target */
 /** @typedef {import("./dialog.js").Done} Done */
@@ -17,10 +18,10 @@ import { html, useEffect, useRef, useState } from "./ui.js";
 
 /** The actions, with the words on the button. @type {Record<string, [string, string]>} */
 const ACTIONS = {
-  open: ["Open: stop all calls", "Stop all calls of"],
+  forced_open: ["Force open: stop all calls", "Stop all calls of"],
+  open: ["Open: stop calls until a probe succeeds", "Open"],
   close: ["Close: allow calls", "Allow calls of"],
   reset: ["Reset: allow calls, and forget the failures", "Allow calls and reset"],
-  forced_open: ["Force open: no call passes", "Stop all calls of"],
   forced_closed: ["Force closed: all calls pass", "Allow all calls of"],
   metrics_only: ["Metrics only: all calls pass, to try a policy", "Allow all calls of"],
   normal: ["End the mode", "End the mode of"],
@@ -44,7 +45,8 @@ const NOTHING = { command: { selector: {} }, targets: [], unchanged: 0, refused:
 
 /** @param {{ query: Query, scopes: string[], close: (done?: Done) => void }} props `query` is what the list shows. */
 export function Bulk({ query, scopes, close }) {
-  const [action, setAction] = useState("open");
+  const [action, setAction] = useState("forced_open");
+  const isLimited = (useContext(Actions).token?.scopes.length ?? 0) > 0;
   const [shown, setShown] = useState(NOTHING);
   /** While the change is sent: the number of circuits that are done. */
   const [progress, setProgress] = useState(/** @type {number | null} */ (null));
@@ -61,18 +63,18 @@ export function Bulk({ query, scopes, close }) {
     }
     // The scope has a field of its own.
     const filter = { ...query, scope: null };
-    for await (const preview of previews(command, (circuit) => !isNarrowed || isListed(filter, circuit))) {
+    for await (const preview of previews(command, namesIn(form), (circuit) => !isNarrowed || isListed(filter, circuit))) {
       if (input.current !== own) return;
       setShown({ ...preview, command, isNarrowed });
     }
   };
   const change = (/** @type {FormData} */ form) => {
+    setAction(String(form.get("action")));
     const text = `${form.has("listed")} ${textOf(form)}`;
     if (text === asked.current) return;
     asked.current = text;
     input.current += 1;
     const own = input.current;
-    setAction(String(form.get("action")));
     setShown((last) => ({ ...last, isComplete: false }));
     setTimeout(() => {
       if (input.current === own) find(form, own).catch((error) => input.current === own && setShown({ ...NOTHING, problem: problemText(error) }));
@@ -95,20 +97,21 @@ export function Bulk({ query, scopes, close }) {
       setProgress(null);
     }
   };
-  const { scope } = query;
+  // A token for some scopes cannot select from all.
+  const scope = query.scope ?? (isLimited ? scopes[0] : null);
   // A link can name a scope without circuits.
   const options = [...new Set([...scopes, ...(scope === null ? [] : [scope])])].map((each) => [`=${each}`, each === "" ? "No scope" : visible(each)]);
   const filter = filterText(query);
   const count = shown.targets.length;
   const isReady = shown.isComplete && count > 0;
   const button = progress === null ? `${ACTIONS[action][1]} ${isReady ? counted(count, "circuit") : "circuits"}` : `${number(progress)} of ${number(count)} done`;
-  const caution = isReady ? overruledText(shown.targets, action) : "";
+  const caution = isReady ? overruledText(shown.targets, action) : shown.problem;
   return html`
     <${Dialog} title="Change several circuits" button=${button} caution=${caution} isReady=${isReady} submit=${submit} change=${change} close=${close}>
       <div inert=${progress !== null} onKeyDown=${ignoreEnter}>
         ${filter && html`<p class="field"><label><input type="checkbox" name="listed" defaultChecked /> Only those of the list: <bdi>${filter}</bdi></label></p>`}
-        <${Field} name="identifier" label="Names" hint="* stands for any characters. Empty: all names" autofocus />
-        <${Select} name="scope" label="Scope" options=${[["all", "All scopes"], ...options]} value=${scope === null ? "all" : `=${scope}`} />
+        <${Field} name="identifier" label="Names" hint="Such as pay*, shop/stock. Empty: all names" autofocus />
+        <${Select} name="scope" label="Scope" options=${isLimited ? options : [["all", "All scopes"], ...options]} value=${scope === null ? "all" : `=${scope}`} />
         <${Field} name="metadata" label="Metadata" hint="Such as team=pay*, region=eu" />
         <fieldset class="field states">
           <legend>State</legend>
@@ -141,7 +144,7 @@ function filterText({ search, conditions, states }) {
  */
 function textOf(form) {
   try {
-    return JSON.stringify(commandIn(form));
+    return JSON.stringify([commandIn(form), namesIn(form)]);
   } catch (error) {
     return String(error);
   }
@@ -168,13 +171,13 @@ function Found({ targets, unchanged, refused, removed, isComplete, isNarrowed, p
   if (!isComplete) text = "Looking for circuits...";
   else if (targets.length + unchanged + refused === 0) text = "No circuit matches.";
   const notes = [
-    !isNarrowed && unchanged > 0 && `${counted(unchanged, "circuit")} that match are already so.`,
+    !isNarrowed && unchanged > 0 && `${counted(unchanged, "more circuit")} ${unchanged === 1 ? "matches, and needs" : "match, and need"} no change.`,
     refused > 0 && `${isNarrowed ? "Up to " : ""}${counted(refused, "circuit")} would refuse the options, because they do not fit the others.`,
     !isNarrowed && removed > 0 && `This leaves out ${counted(removed, "circuit")} that the cleanup has removed. The command line changes those, too.`,
   ];
   return html`
     <section class="found">
-      <p role="status" class=${problem ? "problem" : ""}>${problem ?? text}</p>
+      <p role="status">${!problem && text}</p>
       ${listed.length > 0 && html`
         <ul tabindex="0" aria-label="Circuits that would change">
           ${listed.map(({ name, condition, mode }) => html`
@@ -196,6 +199,8 @@ function Found({ targets, unchanged, refused, removed, isComplete, isNarrowed, p
  * @param {string} action
  */
 function overruledText(targets, action) {
+  const stopped = action === "normal" ? targets.filter(({ underneath }) => underneath !== "closed").length : 0;
+  if (stopped > 0) return `${counted(stopped, "circuit")} ${stopped === 1 ? "is" : "are"} open underneath the mode, so ${stopped === 1 ? "its" : "their"} calls stay stopped.`;
   const { length } = targets.filter(({ mode }) => isOverruled(action, mode));
   if (length === 0) return "";
   return `The mode of ${counted(length, "circuit")} wins, so ${length === 1 ? "its" : "their"} calls ${action === "open" ? "still pass" : "stay stopped"}.`;

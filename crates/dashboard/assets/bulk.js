@@ -6,6 +6,7 @@
 
 import { RequestError, request, sleep } from "./api.js";
 import { escaped } from "./commands.js";
+import { keyOf } from "./model.js";
 
 /** @typedef {import("./types.js").Circuit} Circuit */
 /** @typedef {{ selector: import("./types.js").Selector, configure?: { policy: import("./types.js").Policy } }} Command */
@@ -15,6 +16,7 @@ import { escaped } from "./commands.js";
  * @property {import("./types.js").CircuitName} name
  * @property {import("./types.js").Condition} condition
  * @property {import("./types.js").Mode} mode
+ * @property {import("./types.js").State} underneath The state without its mode.
  * @property {string} [id] That of its command, once it is sent. A repetition changes nothing again.
  * @property {"changed" | "unchanged" | "refused" | "outdated"} [result] `outdated`: the selector did
  *   not match.
@@ -39,27 +41,31 @@ const PASSING = [undefined, "OUTCOME_UNKNOWN", "NO_LEADER", "OVERLOADED", "TOO_M
 /**
  * Asks the cluster what a command would change, page by page.
  * @param {Command} command
+ * @param {import("./types.js").Selector[]} names The command is for the circuits that match any of them.
  * @param {(circuit: Circuit) => boolean} isWanted For conditions that a selector cannot express.
  * @returns {AsyncGenerator<Preview>} All that is known after each page.
  */
-export async function* previews(command, isWanted) {
-  /** @type {Preview} */
-  let found = { targets: [], unchanged: 0, refused: 0, removed: 0, isComplete: false };
-  for (let token = ""; !found.isComplete; ) {
-    const body = { command, page_size: token === "" ? FIRST_PAGE : PAGE, page_token: token, consistency: { local: true } };
-    const page = await request("POST", "/v1/bulk/preview", body);
-    /** @type {Circuit[]} */
-    const circuits = page.circuits;
-    const targets = circuits.filter(isWanted).map(({ name, condition, mode }) => ({ name, condition, mode: mode?.mode ?? "normal" }));
-    token = page.next_page_token;
-    found = {
-      targets: found.targets.concat(targets),
-      unchanged: found.unchanged + page.matched - page.refused - circuits.length,
-      refused: found.refused + page.refused,
-      removed: found.removed + page.removed.restored + page.removed.changed,
-      isComplete: token === "",
-    };
-    yield found;
+export async function* previews(command, names, isWanted) {
+  /** @type {Map<string, Target>} */
+  const targets = new Map();
+  const counts = { unchanged: 0, refused: 0, removed: 0 };
+  for (const named of names) {
+    const selector = { ...command.selector, ...named };
+    let token = "";
+    do {
+      const body = { command: { ...command, selector }, page_size: token === "" ? FIRST_PAGE : PAGE, page_token: token, consistency: { local: true } };
+      const page = await request("POST", "/v1/bulk/preview", body, "");
+      /** @type {Circuit[]} */
+      const circuits = page.circuits;
+      for (const { name, condition, mode, state } of circuits.filter(isWanted)) {
+        targets.set(keyOf(name), { name, condition, mode: mode?.mode ?? "normal", underneath: mode?.underlying_state ?? state });
+      }
+      token = page.next_page_token;
+      counts.unchanged += page.matched - page.refused - circuits.length;
+      counts.refused += page.refused;
+      counts.removed += page.removed.restored + page.removed.changed;
+      yield { targets: [...targets.values()], ...counts, isComplete: token === "" && named === names.at(-1) };
+    } while (token !== "");
   }
 }
 

@@ -87,7 +87,7 @@ function Registered({ circuit, events, isLoading, now, isDev }) {
   const doubt = useContext(InDoubt);
   /** @type {["open" | "close" | "reset" | "reset-underneath" | "force" | "release" | "policy" | "remove", string][]} */
   const actions = [
-    ["open", circuit.state === "open" && !circuit.mode ? "Keep calls stopped..." : "Stop all calls..."],
+    ["open", circuit.state === "open" ? "Keep calls stopped..." : "Stop all calls..."],
     ["close", "Allow calls..."],
     ["reset", "Allow calls and reset..."],
     ["force", "Force a mode..."],
@@ -107,7 +107,7 @@ function Registered({ circuit, events, isLoading, now, isDev }) {
       <${Callers} circuit=${circuit} start=${start} callers=${callers} problem=${problem} />
       <${Incidents} name=${name} incidents=${incidents} />
       <div class="columns">
-        <${Figures} circuit=${circuit} traffic=${traffic} now=${now} />
+        <${Figures} circuit=${circuit} traffic=${traffic} events=${events} now=${now} />
         <${Policy} circuit=${circuit} />
       </div>
       <${Events} name=${name} events=${events} empty=${noEvents(isLoading)} clients=${callers?.failing} now=${now} />
@@ -149,9 +149,10 @@ function chartStart({ mode, registered_at: registeredAt }, last, now) {
   return Math.max(now - HOUR_MS / 2, registeredAt ? Date.parse(registeredAt) : now);
 }
 
-/** @param {{ circuit: Circuit, traffic?: import("./traffic.js").Traffic, now: number }} props */
-function Figures({ circuit, traffic, now }) {
-  const { success_ms: successMs, last_cause: cause } = traffic ?? {};
+/** @param {{ circuit: Circuit, traffic?: import("./traffic.js").Traffic, events: CircuitEvent[], now: number }} props */
+function Figures({ circuit, traffic, events, now }) {
+  // A node has the traffic only in memory, and only for some minutes.
+  const { success_ms: successMs, last_cause: cause = events.find(({ type }) => type === "failure")?.reason } = traffic ?? {};
   const { totals, metadata, mode } = circuit;
   const time = (/** @type {string | undefined} */ at) =>
     at && html`<time datetime=${at} title=${at}>${clock(at)}</time> <span class="figure">(${ago(now - Date.parse(at))})</span>`;

@@ -31,7 +31,7 @@ export function durationIn(form) {
 }
 
 /**
- * The command that a form describes.
+ * The command that a form describes, without the names of its circuits.
  * @param {FormData} form
  * @returns {import("./bulk.js").Command}
  */
@@ -40,11 +40,28 @@ export function commandIn(form) {
 }
 
 /**
+ * Selectors for the names in a form. A comma or a slash can separate, but a name can also contain
+ * it, so the result has both readings.
+ * @param {FormData} form
+ * @returns {Selector[]}
+ */
+export function namesIn(form) {
+  const text = String(form.get("identifier") ?? "").trim();
+  if (text === "") return [{}];
+  const chosenScope = String(form.get("scope") ?? "all");
+  const names = new Set([text, ...text.split(",").map((part) => part.trim()).filter(Boolean)]);
+  return [...names].flatMap((identifier) => {
+    const [, scope, rest] = /^([^/]+?)\s*\/\s*(.+)$/.exec(identifier) ?? [];
+    const isScoped = scope !== undefined && ["all", `=${scope}`].includes(chosenScope);
+    return isScoped ? [{ identifier }, { scope, identifier: rest }] : [{ identifier }];
+  });
+}
+
+/**
  * @param {FormData} form
  * @returns {Selector}
  */
 function selectorIn(form) {
-  const identifier = String(form.get("identifier") ?? "");
   const scope = String(form.get("scope") ?? "all");
   const pairs = String(form.get("metadata") ?? "").split(",").filter((part) => part.trim() !== "");
   const metadata = pairs.map((pair) => {
@@ -54,7 +71,6 @@ function selectorIn(form) {
   });
   const states = /** @type {State[]} */ (form.getAll("states"));
   return {
-    ...(identifier !== "" && { identifier }),
     ...(scope !== "all" && { scope: escaped(scope.slice(1)) }),
     ...(metadata.length > 0 && { metadata: Object.fromEntries(metadata) }),
     ...(states.length > 0 && { states }),

@@ -1,6 +1,6 @@
 // The parts of dialogs: a form that says what will happen, and who does it and why.
 
-import { visible } from "./format.js";
+import { number, visible } from "./format.js";
 import { reworded } from "./refusals.js";
 import { createContext, html, useContext, useEffect, useLayoutEffect, useRef, useState } from "./ui.js";
 
@@ -15,6 +15,8 @@ import { createContext, html, useContext, useEffect, useLayoutEffect, useRef, us
 
 /** A name of this length fits on a phone. */
 const SHORT_NAME = 16;
+/** A node cuts a longer reason. */
+const MAX_REASON_BYTES = 1024;
 const GRAPHEMES = new Intl.Segmenter();
 
 /** Why the open dialog cannot send its form, if the cluster is out of reach. */
@@ -52,23 +54,23 @@ export function nameText({ scope, identifier }) {
   return scope === undefined ? visible(identifier) : `${visible(scope)} / ${visible(identifier)}`;
 }
 
+/** When a circuit half-opens that is opened by hand. */
+export function Expiry() {
+  return html`<${Field} name="expiry" label="Half-open after" hint="Such as 30s, 1h 30m or never. Empty: as in its policy" />`;
+}
+
 /**
- * When a circuit half-opens that is opened by hand.
- * @param {{ placeholder?: string }} props
+ * How long a mode lasts.
+ * @param {{ value?: string }} props
  */
-export function Expiry({ placeholder }) {
-  const hint = "Such as 30s, 1h 30m or never. Empty: as in its policy";
-  return html`<${Field} name="expiry" label="Half-open after" placeholder=${placeholder} hint=${hint} />`;
+export function Duration({ value }) {
+  return html`<${Field} name="duration" label="End after" defaultValue=${value} hint="Such as 30m or 1h 30m. Empty: until somebody ends it" />`;
 }
 
-/** How long a mode lasts. */
-export function Duration() {
-  return html`<${Field} name="duration" label="End after" hint="Such as 30m or 1h 30m. Empty: when somebody ends the mode" />`;
-}
-
-export function Reason() {
+/** @param {{ value?: string }} props */
+export function Reason({ value }) {
   return html`
-    <${Field} name="reason" label="Reason" hint="Everybody who uses the circuit sees it" />
+    <${Field} name="reason" label="Reason" defaultValue=${value} hint="Everybody who uses the circuit sees it" />
     <${Actor} />
   `;
 }
@@ -96,6 +98,8 @@ export function Actor() {
 export function why(form) {
   const actor = String(form.get("actor") ?? "").trim();
   const reason = String(form.get("reason") ?? "").trim();
+  const { length } = new TextEncoder().encode(reason);
+  if (length > MAX_REASON_BYTES) throw new Error(`Reason: it has ${number(length)} bytes, but can have at most ${number(MAX_REASON_BYTES)}.`);
   localStorage.setItem("actor", actor);
   return { origin: "dashboard", ...(actor && { actor }), ...(reason && { reason }) };
 }
@@ -168,7 +172,7 @@ function showField(problem) {
  * @param {string} props.button
  * @param {(form: FormData, closed: AbortSignal) => Promise<Done | undefined>} props.submit
  * @param {(done?: Done) => void} props.close Called again for an answer that comes after "Cancel".
- * @param {(form: FormData) => void} [props.change] Gets the form when it opens, and after each input.
+ * @param {(form: FormData) => void} [props.change] Gets the form after each input and each rendering.
  * @param {boolean} [props.isReady] Whether the form can be sent.
  * @param {boolean} [props.onlyReads] `submit` changes nothing, and the dialog stays open after it.
  * @param {string} [props.caution] What people must read before they confirm. It stays beside the button.
@@ -187,10 +191,11 @@ export function Dialog({ title, button, submit, close, change, isReady = true, o
     const form = element.current?.querySelector("form");
     if (form) change?.(new FormData(form));
   };
+  // An input can add and remove fields, which the form has only after the next rendering.
+  useLayoutEffect(showForm);
   useLayoutEffect(() => () => closed.abort(), []);
   useEffect(() => {
     element.current?.showModal();
-    showForm();
     // A dialog belongs to its page.
     addEventListener("popstate", () => element.current?.close(), { signal: closed.signal });
   }, []);

@@ -3,11 +3,12 @@
 import { circuitPage, circuitPath, request } from "./api.js";
 import { Bulk } from "./bulk-dialog.js";
 import { needsAllRules, withAllRules } from "./class-rules.js";
-import { durationIn, expiryIn, isOverruled } from "./commands.js";
-import { Actor, Dialog, Duration, Expiry, Field, Name, Reason, Select, nameText, why } from "./dialog.js";
-import { duration, parseDuration, visible } from "./format.js";
+import { durationIn, isOverruled } from "./commands.js";
+import { Actor, Dialog, Duration, Field, Name, Reason, Select, nameText, why } from "./dialog.js";
+import { clock, duration, parseDuration, visible } from "./format.js";
 import { TryPolicy } from "./history.js";
-import { EXPIRY, INHERIT, changesIn, valuesOf } from "./policy.js";
+import { INHERIT, changesIn, originText, valuesOf } from "./policy.js";
+import { usePolled } from "./poll.js";
 import { MODES, STATES } from "./state.js";
 import { html, useState } from "./ui.js";
 import { ROOT } from "./urls.js";
@@ -21,21 +22,21 @@ import { ROOT } from "./urls.js";
  * A change that a user has begun.
  * @typedef {{ kind: "register" }
  *   | { kind: "open" | "close" | "reset" | "reset-underneath" | "force" | "release" | "remove", circuit: Circuit }
- *   | { kind: "policy" | "try", circuit: Circuit }
+ *   | { kind: "policy" | "try", circuit: Circuit, period?: [number, number] }
  *   | { kind: "bulk", query: import("./model.js").Query, scopes: string[] }
  *   | { kind: "defaults", policy: EffectivePolicy, own: string[] }} Action
  */
 
 /**
  * The dialog of an action.
- * @param {{ action: Action, close: (done?: Done) => void }} props
+ * @param {{ action: Action, now: () => number, close: (done?: Done) => void }} props `now` returns cluster time.
  */
-export function ActionDialog({ action, close }) {
+export function ActionDialog({ action, now, close }) {
   switch (action.kind) {
     case "register":
       return html`<${Register} close=${close} />`;
     case "open":
-      return html`<${Open} circuit=${action.circuit} close=${close} />`;
+      return html`<${Stop} circuit=${action.circuit} now=${now} close=${close} />`;
     case "close":
       return html`<${Close} circuit=${action.circuit} close=${close} />`;
     case "reset":
@@ -51,7 +52,7 @@ export function ActionDialog({ action, close }) {
     case "remove":
       return html`<${Remove} circuit=${action.circuit} close=${close} />`;
     case "try":
-      return html`<${TryPolicy} circuit=${action.circuit} close=${close} />`;
+      return html`<${TryPolicy} circuit=${action.circuit} period=${action.period} now=${now} close=${close} />`;
     case "policy": {
       const policy = action.circuit.policy ?? { max_attempts: 0, expiry: {}, own: [] };
       const path = () => circuitPath(action.circuit.name, "policy");
@@ -65,6 +66,8 @@ export function ActionDialog({ action, close }) {
     }
   }
 }
+
+const ORIGINS_INTERVAL_MS = 10_000;
 
 /** The modes that decide about calls. @type {[string, string][]} */
 const FORCED = [
@@ -88,18 +91,39 @@ function stateChanged({ name, mode }, action, result) {
   return { text, kind: "warning" };
 }
 
-/** @param {CircuitProps} props */
-function Open({ circuit, close }) {
-  const expiry = circuit.policy && EXPIRY.format(circuit.policy.expiry);
+/**
+ * The end and the reason of the stop that an operator has ordered, if there is one.
+ * @param {Circuit} circuit
+ * @returns {{ end?: string, reason?: string }}
+ */
+function currentStop({ mode, state, incident, expires_at: end, last_reason: reason }) {
+  if (mode) return mode.mode === "forced_open" ? { end: mode.ends_at, reason: mode.reason } : {};
+  return state === "open" && incident?.rule === "manual" ? { end, reason } : {};
+}
+
+/**
+ * Sets the mode `forced_open`. An opening would end at the first successful probe.
+ * @param {CircuitProps & { now: () => number }} props
+ */
+function Stop({ circuit, now, close }) {
+  const { end, reason } = currentStop(circuit);
+  const remainingMs = () => (end === undefined ? undefined : Math.max(1, Math.round(Date.parse(end) - now())));
+  const [shownTime] = useState(() => end && duration(1000 * Math.ceil((remainingMs() ?? 0) / 1000)));
   const submit = async (/** @type {FormData} */ form) => {
-    const answer = await request("POST", circuitPath(circuit.name, "open"), { ...why(form), expiry: expiryIn(form) });
-    return stateChanged(answer.circuit, "open", "is open");
+    const ms = form.get("duration") === shownTime ? remainingMs() : durationIn(form);
+    const [path, who] = [circuitPath(circuit.name, "mode"), why(form)];
+    const isShorter = circuit.mode?.mode === "forced_open" && form.get("duration") !== shownTime && ms !== undefined && ms < (remainingMs() ?? Infinity);
+    // Otherwise the longer stop would return at the end of this one.
+    if (isShorter) await request("POST", path, { ...who, mode: "normal" });
+    const answer = await request("POST", path, { ...who, mode: "forced_open", duration_ms: ms });
+    const endsAt = answer.circuit.mode?.ends_at;
+    return { text: `Calls to ${nameText(circuit.name)} are stopped until ${endsAt ? clock(endsAt) : "somebody allows them"}.` };
   };
   return html`
     <${Dialog} title=${html`Stop all calls to <${Name} name=${circuit.name} />`} button="Stop all calls" submit=${submit} close=${close}>
-      <p>${circuit.state === "open" ? "The circuit is open already. Its time until the next probe begins again." : "The circuit opens. All services stop calling the dependency at once, until the circuit half-opens."}</p>
-      <${Expiry} placeholder=${expiry} />
-      <${Reason} />
+      <p>All services stop calling the dependency at once, and send no probes. That lasts until somebody allows calls, or for the time below.${end && ` The current stop ends at ${clock(end)}.`}</p>
+      <${Duration} value=${shownTime} />
+      <${Reason} value=${reason} />
     <//>
   `;
 }
@@ -107,7 +131,9 @@ function Open({ circuit, close }) {
 /** @param {CircuitProps} props */
 function Close({ circuit, close }) {
   const submit = async (/** @type {FormData} */ form) => {
-    const answer = await request("POST", circuitPath(circuit.name, "close"), why(form));
+    const isStopped = circuit.mode?.mode === "forced_open";
+    let answer = await request("POST", circuitPath(circuit.name, "close"), why(form));
+    if (isStopped) answer = await request("POST", circuitPath(circuit.name, "mode"), { ...why(form), mode: "normal" });
     return stateChanged(answer.circuit, "close", "is closed");
   };
   return html`
@@ -228,8 +254,13 @@ function Register({ close }) {
  *   close: (done?: Done) => void }} props
  */
 function Policy({ title, policy, own, path, close }) {
+  /** @type {{ data?: { origins?: import("./policy.js").Origin[] } }} */
+  const { data: { origins } = {} } = usePolled(path, ORIGINS_INTERVAL_MS);
   const submit = async (/** @type {FormData} */ form) => {
-    const changes = { ...changesIn(form, own, policy), ...why(form) };
+    const entered = changesIn(form, own, policy);
+    const emptied = entered.clear.filter((option) => String(form.get(option)).trim() === "");
+    const changes = { ...entered, ...(emptied.length > 0 && { manual_only: true }), ...why(form) };
+    const staying = (origins ?? []).filter(({ option, applies }) => emptied.includes(option) && applies.layer !== "hand");
     if (await needsAllRules(changes.policy)) {
       // Somebody else can have changed a rule since the dialog opened.
       const { policy: current } = await request("GET", path());
@@ -237,19 +268,20 @@ function Policy({ title, policy, own, path, close }) {
     }
     const { changed, hidden } = await request("PATCH", path(), changes);
     const notes = hidden.map((/** @type {{ text: string }} */ { text }) => `${visible(text)}.`);
+    if (notes.length === 0) notes.push(...staying.map(({ option }) => `${option} stays, because it was not set by hand.`));
     const result = changed ? "The policy is changed." : "The policy has these values already.";
     return { text: (changed || notes.length === 0 ? [result, ...notes] : notes).join(" ") };
   };
   return html`
     <${Dialog} title=${title} button="Change the policy" submit=${submit} close=${close}>
-      <p>Empty a field to show the value that it hides. Grey values are inherited. A new expiry also applies to open circuits.</p>
+      <p>Emptying a field removes only a value that was set by hand. Grey values are inherited. A new expiry also applies to open circuits.</p>
       ${valuesOf(policy, own).map(([subject, values], i) => html`
         <details open=${i === 0 || values.some(({ isOwn }) => isOwn)}>
           <summary>${subject}</summary>
-          ${values.map((value) => html`<${Field} name=${value.option.name} label=${value.option.label} ...${attributesOf(value)} />`)}
+          ${values.map((value) => html`<${Field} name=${value.option.name} label=${value.option.label} ...${attributesOf(value, originText(origins, value.option.name))} />`)}
         </details>
       `)}
-      <${Actor} />
+      <${Reason} />
     <//>
   `;
 }
@@ -257,9 +289,11 @@ function Policy({ title, policy, own, path, close }) {
 /**
  * What the field of an option begins with.
  * @param {import("./policy.js").Value} value
+ * @param {string} [origin] Who has set the value.
  */
-function attributesOf({ option, text, isOwn }) {
-  if (option.name !== "classes") return isOwn ? { defaultValue: text } : { placeholder: text };
+function attributesOf({ option, text, isOwn }, origin) {
+  const source = origin && origin !== "built-in" ? `From: ${origin}` : undefined;
+  if (option.name !== "classes") return { hint: source, ...(isOwn ? { defaultValue: text } : { placeholder: text }) };
   // One rule can be deleted only from a text that has it.
   const hint = `Only the rules that you add, change or delete here change. "${INHERIT}" shows the rules that these hide`;
   return { hint, placeholder: "none", defaultValue: ["none", "-"].includes(text) ? "" : text };

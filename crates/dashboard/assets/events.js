@@ -41,7 +41,8 @@ export function EventText({ event, clients }) {
 export function Events({ name, events, empty, clients, at, now }) {
   const [showsAll, setShowsAll] = useState(false);
   const rows = useMemo(() => repeats(events), [events]);
-  const first = useMemo(() => (at === undefined ? rows.slice(0, FIRST_ROWS) : nearest(rows, at)), [rows, at]);
+  const first = useMemo(() => (at === undefined ? rows.slice(0, FIRST_ROWS) : nearest(events, at)), [rows, at]);
+  const hidden = showsAll ? 0 : (at === undefined ? rows : events).length - first.length;
   const shown = showsAll ? rows : first;
   return html`
     <section>
@@ -50,19 +51,21 @@ export function Events({ name, events, empty, clients, at, now }) {
       <ol class="events">
         ${shown.map(({ event, all }) => html`<${Row} key=${all.at(-1)?.revision} name=${name} event=${event} all=${all} clients=${clients} now=${now} />`)}
       </ol>
-      ${shown.length < rows.length && html`<p><button onClick=${() => setShowsAll(true)}>Show ${counted(rows.length - shown.length, at === undefined ? "older event" : "more event")}</button></p>`}
+      ${hidden > 0 && html`<p><button onClick=${() => setShowsAll(true)}>Show ${counted(hidden, at === undefined ? "older event" : "more event")}</button></p>`}
     </section>
   `;
 }
 
 /**
- * @param {Repeats[]} rows
+ * The events nearest to a time. They are not folded, because a folded row shows its newest event.
+ * @param {EventRow[]} events
  * @param {number} at
+ * @returns {Repeats[]}
  */
-function nearest(rows, at) {
-  const distances = rows.map((row) => ({ row, ms: Math.min(...row.all.map(({ time }) => Math.abs(Date.parse(time) - at))) }));
-  const chosen = distances.sort((a, b) => a.ms - b.ms).slice(0, FIRST_ROWS).map(({ row }) => row);
-  return rows.filter((row) => chosen.includes(row));
+function nearest(events, at) {
+  const distance = (/** @type {EventRow} */ { time }) => Math.abs(Date.parse(time) - at);
+  const chosen = events.toSorted((a, b) => distance(a) - distance(b)).slice(0, FIRST_ROWS);
+  return events.filter((event) => chosen.includes(event)).map((event) => ({ event, all: [event] }));
 }
 
 /**

@@ -9,9 +9,16 @@ const PARTS = ".actions, section, main";
 export function keepFocus(root) {
   /** @type {{ element: HTMLElement, parts: HTMLElement[], twin?: string } | undefined} */
   let last;
+  /** The link that last had the focus, by the URL of its page. @type {Map<string, string | null>} */
+  const links = new Map();
+  /** After Back or Forward: that link, until the page shows it or the user acts. @type {string | null | undefined} */
+  let awaited;
+  addEventListener("popstate", ({ isTrusted }) => (awaited = isTrusted ? links.get(location.href) : undefined));
+  for (const type of ["keydown", "pointerdown"]) document.addEventListener(type, () => (awaited = undefined));
   const isInDialog = (/** @type {Event} */ { target }) => target instanceof Element && target.closest("dialog") !== null;
   root.addEventListener("focusin", (event) => {
     const element = event.target;
+    if (element instanceof HTMLAnchorElement && element.closest("main")) links.set(location.href, element.getAttribute("href"));
     if (element instanceof HTMLElement && !isInDialog(event)) last = { element, parts: partsAround(element), twin: twinOf(element) };
   });
   // A click beside all controls gives the focus up.
@@ -19,6 +26,11 @@ export function keepFocus(root) {
     if (!isInDialog(event)) last = undefined;
   });
   new MutationObserver(() => {
+    const link = awaited && root.querySelector(`main a[href="${CSS.escape(awaited)}"]`);
+    if (link instanceof HTMLElement) {
+      awaited = undefined;
+      link.focus();
+    }
     if (!last || document.activeElement !== document.body || root.querySelector("dialog[open]")) return;
     const { element, parts, twin } = last;
     const candidates = [element, twin && root.querySelector(twin), ...parts, root.querySelector("main")];

@@ -44,11 +44,11 @@ export function duration(ms) {
 }
 
 /**
- * Reads a duration such as `10s` or `1h 30m`, in milliseconds. `undefined`: it is not one.
+ * Reads a duration such as `10s`, `30 min` or `1h 30m`, in milliseconds. `undefined`: it is not one.
  * @param {string} text
  */
 export function parseDuration(text) {
-  const part = /\s*(\d+)\s*(ms|d|h|m|s)/y;
+  const part = /\s*(\d+)\s*(ms|d|h|m|s)(?:(?<=m)in)?/y;
   let ms = 0;
   let end = 0;
   for (let match = part.exec(text); match; match = part.exec(text)) {
@@ -88,13 +88,15 @@ export function ago(ms) {
 const TIME_PARTS = { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23", timeZoneName: "short" };
 const TIME = new Intl.DateTimeFormat(undefined, TIME_PARTS);
 const DATE_AND_TIME = new Intl.DateTimeFormat(undefined, { month: "short", day: "numeric", ...TIME_PARTS });
+const WITH_YEAR = new Intl.DateTimeFormat(undefined, { year: "numeric", month: "short", day: "numeric", ...TIME_PARTS });
 
 /**
- * The time of day and its zone, with the date if it is not today.
+ * The time of day and its zone, with the date if it is not today, and the year if it is another one.
  * @param {number | string} time Milliseconds since 1970, or RFC 3339.
  */
 export function clock(time) {
   const date = new Date(time);
+  if (date.getFullYear() !== new Date().getFullYear()) return WITH_YEAR.format(date);
   const isToday = date.toDateString() === new Date().toDateString();
   return (isToday ? TIME : DATE_AND_TIME).format(date);
 }

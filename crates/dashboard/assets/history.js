@@ -102,23 +102,28 @@ export function GoToTime({ name, at }) {
 
 /**
  * Asks when another policy would have opened the circuit.
- * @param {{ circuit: Circuit, close: () => void }} props
+ * @param {{ circuit: Circuit, period?: [number, number], now: () => number, close: () => void }} props
+ *   `period` is the range of the page of an earlier time.
  */
-export function TryPolicy({ circuit, close }) {
+export function TryPolicy({ circuit, period, now, close }) {
   const [trial, setTrial] = useState(/** @type {Trial | null} */ (null));
   /** @type {import("./types.js").EffectivePolicy} */
   const policy = circuit.policy ?? { max_attempts: 0, expiry: {}, own: [] };
   const submit = async (/** @type {FormData} */ form) => {
+    setTrial(null);
     const { policy: tried } = changesIn(form, []);
-    const body = { policy: (await needsAllRules(tried)) ? withAllRules(tried, policy) : tried, since_ms: Number(form.get("since")) };
-    setTrial(await request("POST", circuitPath(circuit.name, "try-policy"), body));
+    const since = form.get("since");
+    const range = period && since === "page" ? { since_ms: Math.round(now() - period[0]), length_ms: period[1] - period[0] } : { since_ms: Number(since) };
+    const body = { policy: (await needsAllRules(tried)) ? withAllRules(tried, policy) : tried, ...range };
+    setTrial(await request("POST", circuitPath(circuit.name, "try-policy"), body, "The trial did not run."));
   };
+  const periods = period ? [["page", `${clock(period[0])} to ${clock(period[1])}`], ...PERIODS.map(([ms, text]) => [ms, `the last ${text}`])] : PERIODS;
   return html`
     <${Dialog} title=${html`Try a policy on <${Name} name=${circuit.name} />`} button="Try the policy" submit=${submit} close=${close} onlyReads>
       <p>This shows when the circuit would have opened. It changes nothing. Empty fields stay as they are.</p>
-      <${Select} name="since" label="Calls of the last" options=${PERIODS} value=${PERIODS[2][0]} />
+      <${Select} name="since" label=${period ? "Calls of" : "Calls of the last"} options=${periods} value=${period ? "page" : PERIODS[2][0]} />
       ${valuesOf(policy, []).map(([subject, values], i) => html`
-        <details open=${i === 0}>
+        <details open=${i === 0} onInput=${() => setTrial(null)}>
           <summary>${subject}</summary>
           ${values.map(({ option: { name, label }, text }) => html`<${Field} name=${name} label=${label} placeholder=${text} ...${name === "adaptive" && policy.adaptive && NOT_ADAPTIVE} />`)}
         </details>

@@ -206,7 +206,7 @@ function App() {
       </div>
       ${dialog && html`
         <${OutOfReach.Provider} key=${dialog.id} value=${outOfReach(cutOff, dialog.action.kind)}>
-          <${ActionDialog} action=${dialog.action} close=${(/** @type {Done | undefined} */ done) => finish(dialog.id, done)} />
+          <${ActionDialog} action=${dialog.action} now=${() => Date.now() + clockOffset} close=${(/** @type {Done | undefined} */ done) => finish(dialog.id, done)} />
         <//>
       `}
     <//><//>

@@ -25,8 +25,8 @@ import { NOTABLE_SHARE, shownFigures } from "./traffic.js";
  * @typedef {{ condition: Condition, unsuccessful?: number }} Health With the current share of unsuccessful calls.
  *
  * @typedef Selected
- * @property {Circuit[]} circuits The worst condition first. Outages come before the circuits that
- *   somebody has opened. Failing ones are sorted by their share of bad calls.
+ * @property {Circuit[]} circuits The worst condition first. Outages with calls come before idle ones,
+ *   and those before the circuits that somebody has opened. Failing ones are sorted by their share of bad calls.
  *   Of the healthy ones, those with a recent incident come first, and then those with
  *   a few failed calls.
  * @property {Counts} counts The circuits in each condition, whatever conditions the query selects.
@@ -53,6 +53,9 @@ const WITHOUT_POLICY = ["condition_updated", "suspension_started"];
 
 /** @returns {Counts} */
 const noCircuits = () => ({ down: 0, limited: 0, failing: 0, forced: 0, healthy: 0 });
+
+/** @param {Traffic} [traffic] */
+const isCalled = (traffic) => traffic !== undefined && traffic.calls_per_second + traffic.rejected_per_second > 0;
 
 /**
  * A name as a key. Names have no control characters.
@@ -193,7 +196,7 @@ export class Model {
     const isFound = finder(query);
     const counts = noCircuits();
     const group = () => /** @type {Circuit[]} */ ([]);
-    const groups = { down: group(), opened: group(), limited: group(), forced: group(), recovered: group(), stray: group(), healthy: group() };
+    const groups = { down: group(), idle: group(), opened: group(), limited: group(), forced: group(), recovered: group(), stray: group(), healthy: group() };
     const failingByRank = RANK_SHARES.map(group);
     const badShare = (/** @type {Circuit} */ circuit) => {
       const figures = shownFigures(circuit, this.traffic.get(keyOf(circuit.name)), now);
@@ -206,15 +209,16 @@ export class Model {
       if (!hasSelectedCondition(query, circuit)) continue;
       if (condition === "failing") failingByRank[RANK_SHARES.findIndex((share) => badShare(circuit) >= share)].push(circuit);
       else if (condition === "down" && circuit.incident?.rule === "manual") groups.opened.push(circuit);
+      else if (condition === "down" && !isCalled(this.traffic.get(keyOf(circuit.name)))) groups.idle.push(circuit);
       else if (condition !== "healthy") groups[condition].push(circuit);
       else if (recentIncident(circuit, now)) groups.recovered.push(circuit);
       else groups[badShare(circuit) > 0 ? "stray" : "healthy"].push(circuit);
     }
-    const { down, opened, limited, forced, recovered, stray, healthy } = groups;
+    const { down, idle, opened, limited, forced, recovered, stray, healthy } = groups;
     // The times of a node have one format and one zone, so they sort as text.
     const endOf = (/** @type {Circuit} */ circuit) => circuit.last_incident?.ended_at ?? "";
     recovered.sort((a, b) => Number(endOf(a) < endOf(b)) - Number(endOf(a) > endOf(b)));
-    return { circuits: down.concat(opened, limited, ...failingByRank, forced, recovered, stray, healthy), counts };
+    return { circuits: down.concat(idle, opened, limited, ...failingByRank, forced, recovered, stray, healthy), counts };
   }
 
   /** The scopes of all circuits, sorted; `""` if some have none. */
@@ -270,7 +274,7 @@ function hasSelectedCondition({ conditions, states }, circuit) {
 function searchText({ name, metadata }) {
   // People paste a name as the page or the command line has printed it.
   const printed = (/** @type {(part: string) => string} */ show) => (name.scope === undefined ? "" : `${show(name.scope)}/`) + show(name.identifier);
-  return [...new Set([printed(String), printed(visible)]), ...Object.entries(metadata).flat()].join("\n").toLowerCase();
+  return [...new Set([printed(String), printed(visible)]), ...Object.entries(metadata).map((pair) => pair.join("="))].join("\n").toLowerCase();
 }
 
 /**

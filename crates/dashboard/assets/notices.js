@@ -24,5 +24,5 @@ export function useNotices(isCovered) {
       ${text} ${kind === "warning" && html`<button class="link" onClick=${() => setNotices((all) => without(all, id))}>Dismiss</button>`}
     </p>
   `);
-  return [banners, (notice) => setNotices((all) => [...without(all, notice.id), notice])];
+  return [banners, (notice) => setNotices((all) => [notice, ...without(all, notice.id)])];
 }

@@ -10,6 +10,7 @@ import { ago, clock, roughly } from "./format.js";
 import { GoToTime, RangeChoice } from "./history.js";
 import { useRange } from "./parameters.js";
 import { usePolled } from "./poll.js";
+import { ActionButtons } from "./rights.js";
 import { stallTimes } from "./stalls.js";
 import { interventions, stretches } from "./state.js";
 import { suspectText, suspensionsIn } from "./suspensions.js";
@@ -85,7 +86,9 @@ export function Past({ name, circuit, events, at, now }) {
     const gaps = [...history.gaps, ...cut];
     const states = stretches({ ...history, events: known, gaps }, { ...circuit, state });
     const suspended = suspensionsIn(history, clients);
-    const counts = interventions(inRange.toReversed(), { policy: circuit?.policy });
+    const beginsShedding = states.some((each) => each.state === "shedding" && each.from <= from && from < each.to);
+    const begun = beginsShedding ? known.filter(({ time, shedding, shadow }) => shedding && !shadow && Date.parse(time) < from).slice(-1) : [];
+    const counts = interventions([...begun, ...inRange.toReversed()], { policy: circuit?.policy });
     const calls = callsIn(history);
     const time = Math.min(at, Date.parse(history.to) - 1);
     return [
@@ -107,6 +110,7 @@ export function Past({ name, circuit, events, at, now }) {
         ${history && history.gaps.length > 0 && html`<p class="note">No node has the history of the times whose state is not known.</p>`}
         ${history && history.events_left_out > 0 && html`<p class="note">Some events are left out, because there were too many. A shorter range can have more of them.</p>`}
         <${GoToTime} key=${at} name=${name} at=${at} />
+        ${circuit && isKept && from < now && html`<${ActionButtons} buttons=${[[{ kind: "try", circuit, period: [from, to] }, "Try another policy..."]]} />`}
       </section>
       ${isRead && html`<${Events} name=${name} events=${inRange} empty="No event is recorded in this range." clients=${clients} at=${at} now=${now} />`}
     </main>

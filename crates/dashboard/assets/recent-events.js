@@ -27,8 +27,11 @@ export class RecentEvents {
   /** @type {EventRow[] | undefined} */
   #rows;
 
-  /** @param {CircuitEvent} event It can be older than others, or known. */
-  add(event) {
+  /** @param {CircuitEvent} added It can be older than others, or known. */
+  add(added) {
+    // If a report begins with successes, their event has the classes of the failures that follow.
+    if (added.type === "success" && !added.summary?.failures) return;
+    const event = added.type === "success" ? { ...added, type: "failure", count: 0, reason: undefined } : added;
     const [events, limit] = event.type === "failure" ? [this.#failures, MAX_FAILURES] : [this.#others, MAX_OTHERS];
     const before = events.findLastIndex(({ revision }) => revision <= event.revision);
     if (events[before]?.revision === event.revision) return;

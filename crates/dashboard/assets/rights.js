@@ -67,9 +67,8 @@ export function outOfReach(cutOff, kind) {
  * @param {Circuit} circuit
  */
 function futility(kind, { mode, state, condition, shedding, incident, window, ...circuit }) {
-  if (kind !== "open" && kind !== "close" && kind !== "reset") return undefined;
-  if (mode) return `The mode "${MODES[mode.mode].toLowerCase()}" decides about calls. End it first`;
-  if (kind === "open") return state === "open" && !circuit.expires_at ? "The circuit is open already, and plans no probe" : undefined;
+  if (kind !== "close" && kind !== "reset") return undefined;
+  if (mode) return kind === "close" && mode.mode === "forced_open" ? undefined : `The mode "${MODES[mode.mode].toLowerCase()}" decides about calls. End it first`;
   if (state !== "closed" || shedding || condition === "limited" || condition === "down") return undefined;
   if (kind === "close") return condition === "failing" ? "The circuit is closed already. Only a reset ends suspensions" : "The circuit is closed already";
   const hasFailures = condition === "failing" || incident || circuit.condition_incomplete || circuit.failure_count > 0 || window?.calls;

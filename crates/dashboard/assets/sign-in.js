@@ -14,6 +14,7 @@ function Brand() {
 
 export function SignIn() {
   const [refusal, setRefusal] = useState("");
+  useEffect(() => document.getElementById("token")?.focus(), []);
   const submit = async (/** @type {SubmitEvent} */ event) => {
     event.preventDefault();
     const form = new FormData(/** @type {HTMLFormElement} */ (event.target));

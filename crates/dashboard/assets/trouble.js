@@ -63,6 +63,7 @@ function useSettled() {
  * @param {Traffic} [traffic]
  */
 export function causeOf({ incident }, traffic) {
+  if (!incident && traffic && traffic.slow_share > traffic.failed_share) return "calls are slow";
   return incident?.reason ?? (incident?.rule === "manual" ? undefined : traffic?.last_cause);
 }
 
@@ -132,6 +133,9 @@ export function explained(incident) {
   return html`${why(incident)}${notes.map((note) => html`<small class="remark">${unbroken(note)}</small>`)}`;
 }
 
+/** Whether slow calls are the newest trouble of a replica. @param {import("./types.js").Client} client */
+const isSlow = ({ last_slow_at: slow = "", last_failure_at: failed = "" }) => slow > failed;
+
 /** @param {CallerList} callers */
 function hosts({ failing, total_failing: count, total }) {
   const named = worstFirst(failing).slice(0, NAMED_HOSTS).map((client, i) => html`${i > 0 && ", "}${hostName(client)}${client.suspect && " (suspended)"}${client.gone && " (gone)"}`);
@@ -181,7 +185,7 @@ export function Callers({ circuit, start, callers, problem }) {
           ["Service", serviceLink, "text"],
           ...callColumns(callers.header),
           ["Last failure", ({ last_failure_at: at }) => at && ago(now - Date.parse(at))],
-          ["Reason", ({ last_reason: reason }) => reason && html`<bdi>${reason}</bdi>`, "text"],
+          ["Reason", (client) => (isSlow(client) ? "Calls are slow" : client.last_reason && html`<bdi>${client.last_reason}</bdi>`), "text"],
         ], worstFirst(callers.failing), clientKey)}
         ${callers.total_failing > callers.failing.length && html`<p class="note">These are ${number(callers.failing.length)} of ${number(callers.total_failing)}.</p>`}
         ${callers.failing.some(({ suspect }) => suspect) && html`<p class="note">A suspended replica rejects its calls, because other replicas succeed or too few of them fail. It calls again when its own probe succeeds.</p>`}

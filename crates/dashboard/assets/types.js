@@ -115,6 +115,7 @@
  * @property {string} [reason]
  * @property {number} generation
  * @property {number} count
+ * @property {{ failures: number }} [summary]
  * @property {string} [expires_at]
  * @property {number} openings_in_a_row
  * @property {DecidingRule} [rule]
@@ -195,7 +196,7 @@
  *
  * @typedef {{ service: string, host: string, address: string, version: string, token: string,
  *   node_id: number, last_contact_at: string, dropped_outcomes: number, sessions: string[],
- *   recent?: RecentCalls, last_failure_at?: string, last_reason?: string, suspect: boolean,
+ *   recent?: RecentCalls, last_failure_at?: string, last_slow_at?: string, last_reason?: string, suspect: boolean,
  *   stop?: { rule: DecidingRule, since: string }, pid?: number, gone?: boolean }} Client
  *
  * @typedef {{ service: string, replicas: number, failing_replicas: number, recent?: RecentCalls,

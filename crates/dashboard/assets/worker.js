@@ -82,8 +82,9 @@ const REFRESH_INTERVAL_MS = 1_000;
 const MAX_REFRESHES = 50;
 /** The events of a circuit are complete when no more come for this time. */
 const HISTORY_PAUSE_MS = 1_000;
-/** Events that belong to the history of a circuit. There are too many successes. */
+/** Events that belong to the history of a circuit. */
 const HISTORY = [
+  "success",
   "registration",
   "connection_unregistered",
   "connection_removed",
@@ -102,6 +103,7 @@ const HISTORY = [
   "shadow_closed",
   "shadow_reset",
 ];
+const WITHOUT_PLAIN_SUCCESSES = 'event.type != "success" || event.summary.failures > 0';
 
 let model = new Model();
 /** @type {string[]} */
@@ -256,7 +258,7 @@ class Details {
 
   /** @param {AbortController} end */
   async #read(end) {
-    const query = new URLSearchParams({ from: "oldest", names: JSON.stringify([this.name]) });
+    const query = new URLSearchParams({ from: "oldest", names: JSON.stringify([this.name]), filter: WITHOUT_PLAIN_SUCCESSES });
     for (const type of HISTORY) query.append("events", type);
     const response = await send(`/v1/events?${query}`, { signal: end.signal });
     if (!response.ok || !response.body) throw await problemOf(response);

@@ -198,6 +198,7 @@ test("the dialog and the result say where a mode wins", async () => {
   await command("modes", "stopped", "mode", { mode: "forced_open" });
   await visit("/?scope=modes");
   await click("Change several...");
+  await choose("open");
   await dialog.getByText("The mode of 1 circuit wins, so its calls still pass.").waitFor();
   await page.setViewportSize({ width: 400, height: 740 });
   for (const part of [dialog.getByText("wins"), dialog.locator("button.primary")]) {
@@ -209,7 +210,7 @@ test("the dialog and the result say where a mode wins", async () => {
   }
   await keepPictures(page, "bulk-mode");
   await checkAccessibility(page, "dialog");
-  await click("Stop all calls of 3 circuits");
+  await click("Open 3 circuits");
   await notice("3 circuits changed. The mode of 1 circuit wins, so its calls still pass.");
   await keepPictures(page, "bulk-mode-result");
   await click("Dismiss");
@@ -224,24 +225,25 @@ test("the dialog and the result say where a mode wins", async () => {
 
 test("a change of one circuit says that a mode wins which was set meanwhile", async () => {
   await register("meanwhile", ["a"]);
+  await command("meanwhile", "a", "open");
   await visit("/circuit?scope=meanwhile&identifier=a");
-  await click("Stop all calls...");
-  await command("meanwhile", "a", "mode", { mode: "forced_closed" });
-  await click("Stop all calls");
-  await notice('is open underneath its mode. The mode "forced closed" still decides about calls.');
+  await click("Allow calls...");
+  await command("meanwhile", "a", "mode", { mode: "forced_open" });
+  await click("Allow calls");
+  await notice('is closed underneath its mode. The mode "forced open" still decides about calls.');
 });
 
 test("a late answer is reported, and leaves the next dialog alone", async () => {
   await register("slow", ["a"]);
   await visit("/circuit?scope=slow&identifier=a");
   for (const [url, opener, button, expiry, result] of /** @type {[RegExp, ...string[]][]} */ ([
-    [/\/open\?/, "Stop all calls...", "Stop all calls", "900d", "Stop all calls to slow / a: expiry"],
-    [/\/open\?/, "Stop all calls...", "Stop all calls", "never", "slow / a is open."],
+    [/\/mode\?/, "Stop all calls...", "Stop all calls", "900d", "Stop all calls to slow / a: duration"],
+    [/\/mode\?/, "Stop all calls...", "Stop all calls", "1h", "Calls to slow / a are stopped until"],
     [/reason=gone/, "Remove circuit...", "Remove the circuit", "", "slow / a is removed."],
   ])) {
     const release = await hold(url);
     await click(opener);
-    await dialog.getByLabel(expiry ? "Half-open after" : "Reason").fill(expiry || "gone");
+    await dialog.getByLabel(expiry ? "End after" : "Reason").fill(expiry || "gone");
     await Promise.all([page.waitForRequest(url), click(button)]);
     await click("Cancel");
     await notice("The change was sent already.");
@@ -283,14 +285,14 @@ test("a change of many circuits continues after errors, and changes each circuit
     if (identifier === "c0018") return route.fulfill({ status: 503, json: { reason: "NO_ROOM", detail: "no room" } });
     // The command is applied, and its answer is lost.
     await route.fetch();
-    await command("faults", identifier, "close");
+    await command("faults", identifier, "mode", { mode: "normal" });
     return route.abort();
   });
   await click("Change several...");
   await click("Stop all calls of 20 circuits");
   await dialog.getByText(/19 circuits changed.*Confirm again.*no room/).waitFor();
   await keepPictures(page, "bulk-error");
-  await command("faults", "c0000", "close");
+  await command("faults", "c0000", "mode", { mode: "normal" });
   await click("Stop all calls of 20 circuits");
   await notice("20 circuits changed.");
   assert.deepEqual(await openIn("faults"), numbered(20).filter((each) => !["c0000", "c0003"].includes(each)));

@@ -109,6 +109,7 @@ for (const screen of SCREENS) {
       await clickAt(button("Stop all calls of 30 circuits"));
       await page.getByText("30 circuits changed.").waitFor();
       // The next screen begins with closed circuits.
+      await cluster.request("POST", "/v1/bulk", { selector: {}, set_mode: { mode: "normal" } });
       await cluster.request("POST", "/v1/bulk", { selector: {}, reset: {} });
     });
 
@@ -138,9 +139,9 @@ for (const screen of SCREENS) {
       await page.getByText("The policy is changed.").waitFor();
 
       await clickAt(button("Stop all calls..."));
-      await type(dialog().getByLabel("Half-open after"), "31d");
+      await type(dialog().getByLabel("End after"), "900d");
       await clickAt(button("Stop all calls"));
-      await dialog().getByText("Half-open after: it is 31d, but must be from 1ms to 30d.").waitFor();
+      await dialog().getByText("End after: it is 900d, but must be from 1ms to").waitFor();
     });
 
     once("the URL holds the view", async () => {

@@ -110,25 +110,26 @@ test("a new user registers a circuit and opens it with the command on the page",
 
 test("every action has a reason and changes the circuit", async () => {
   const name = { scope: "shop", identifier: "stock/eu & more" };
-  await cluster.register(name, { policy: { max_attempts: 7 } });
+  await cluster.register(name);
   const path = `/v1/circuits/${encodeURIComponent(name.identifier)}`;
+  await cluster.request("PATCH", `${path}/policy?scope=shop`, { policy: { max_attempts: 7 } });
   const status = async () => (await cluster.request("GET", `${path}?scope=shop`)).circuit;
   const page = await open(pageOf(name));
   await shows(page, "Healthy");
 
-  await act(page, "Stop all calls...", { "Half-open after": "1h 30m", Reason: "maintenance" });
-  await shows(page, "Down");
-  await page.getByText("next probe in 1 h").waitFor();
-  const opened = await status();
-  assert.equal(opened.last_reason, "maintenance");
-  assert.equal(Date.parse(opened.expires_at) - Date.parse(opened.opened_at), 90 * 60_000);
+  await act(page, "Stop all calls...", { "End after": "1h 30m", Reason: "maintenance" });
+  await shows(page, "Forced");
+  await page.getByText("no call passes for 1 h").waitFor();
+  const { mode } = await status();
+  assert.equal(mode.reason, "maintenance");
+  assert.equal(Date.parse(mode.ends_at) - Date.parse(mode.set_at), 90 * 60_000);
 
-  await cluster.request("POST", `${path}/close?scope=shop`, {});
+  await cluster.request("POST", `${path}/mode?scope=shop`, { mode: "normal" });
   await cluster.request("POST", `${path}/failure?scope=shop`, {});
   await shows(page, "Failing");
   await page.getByText("1 of 7").waitFor();
-  await act(page, "Stop all calls...", { "Half-open after": "never" });
-  await page.getByText("until somebody closes it").waitFor();
+  await act(page, "Stop all calls...", {});
+  await page.getByText("until somebody ends the mode").waitFor();
   await act(page, "Allow calls...", { Reason: "it works again" });
   await shows(page, "Healthy");
   assert.equal((await status()).failure_count, 1, "closing keeps the failures");
@@ -251,7 +252,7 @@ test("several circuits change together, after the dialog has listed them", async
   await finds("12 circuits would change:");
   await dialog.getByLabel("Change", { exact: true }).selectOption("close");
   await finds("1 circuit would change:");
-  await finds("11 circuits that match are already so.");
+  await finds("11 more circuits match, and need no change.");
   await dialog.getByLabel("Names").fill("x*");
   await finds("No circuit matches.");
   await dialog.getByLabel("Names").press("Enter");

@@ -143,13 +143,11 @@ test("a button that would do nothing to the calls is disabled, and the page says
   await command("buttons/open", { expiry: { ms: 3_600_000 } });
   await page.getByRole("button", { name: "Keep calls stopped...", disabled: false }).waitFor();
   assert.deepEqual(await disabled(), {});
-  await command("buttons/open", { expiry: { never: true } });
-  await page.getByRole("button", { name: "Keep calls stopped...", disabled: true }).waitFor();
 
   await command("buttons/mode", { mode: "forced_closed" });
   await page.getByRole("button", { name: "End the mode...", disabled: false }).waitFor();
   const reason = 'The mode "forced closed" decides about calls. End it first';
-  assert.deepEqual(await disabled(), { "Stop all calls...": reason, "Allow calls...": reason, "Allow calls and reset...": reason });
+  assert.deepEqual(await disabled(), { "Allow calls...": reason, "Allow calls and reset...": reason });
   // Otherwise the end of the mode would stop all calls.
   await page.getByRole("button", { name: "Reset underneath the mode..." }).click();
   await page.getByRole("dialog").getByRole("button", { name: "Reset" }).click();

@@ -96,7 +96,7 @@ test("a past suspension has its service and host, also without its client and it
   await visit(pauses[0].time);
   await says("State", /^Closed$/);
   await says("Suspended", `${HOST} (checkout) from`);
-  await page.locator(".events").getByText(`${HOST} (checkout): Suspended for`).waitFor();
+  await page.locator(".events").getByText(`${HOST} (checkout): Suspended for`).first().waitFor();
   await page.locator("figcaption").getByText("opened 0 times, 1 replica suspended").waitFor();
   assert.equal(await page.locator("img").count(), 0);
   for (const screen of [{ width: 390, height: 844 }, { width: 1280, height: 800 }]) {

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { commandIn } from "../../../crates/dashboard/assets/commands.js";
+import { commandIn, namesIn } from "../../../crates/dashboard/assets/commands.js";
 import { readEvents } from "../../../crates/dashboard/assets/event-stream.js";
 import { duration, parseDuration, parseTime, percent, roughly, visible } from "../../../crates/dashboard/assets/format.js";
 import { Model } from "../../../crates/dashboard/assets/model.js";
@@ -30,7 +30,7 @@ test("durations are written as they are read", () => {
     assert.equal(parseDuration(text), ms);
   }
   assert.equal(parseDuration(" 1h30m "), 5_400_000);
-  for (const invalid of ["", "soon", "10", "1.5s", "10 s x", "5min", "-1s"]) {
+  for (const invalid of ["", "soon", "10", "1.5s", "10 s x", "5mins", "-1s"]) {
     assert.equal(parseDuration(invalid), undefined, invalid);
   }
   assert.equal(roughly(-5), "0 s");
@@ -199,8 +199,9 @@ test("a form describes a bulk command", () => {
   const form = new FormData();
   const values = { identifier: "pay*", scope: "=a*b", metadata: "team = pay, region=eu*", states: "open", action: "forced_open", duration: "30m" };
   for (const [name, value] of Object.entries(values)) form.set(name, value);
+  assert.deepEqual(namesIn(form), [{ identifier: "pay*" }]);
   assert.deepEqual(commandIn(form), {
-    selector: { identifier: "pay*", scope: "a\\*b", metadata: { team: "pay", region: "eu*" }, states: ["open"] },
+    selector: { scope: "a\\*b", metadata: { team: "pay", region: "eu*" }, states: ["open"] },
     set_mode: { mode: "forced_open", duration_ms: 1_800_000 },
   });
   form.set("metadata", "team");

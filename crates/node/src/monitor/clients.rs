@@ -100,6 +100,8 @@ struct Use {
     minutes: [[u32; 3]; 2],
     /// The last report with a success, or 0.
     succeeded_at: ClusterTime,
+    /// The last report with a slow call, or 0.
+    slow_at: ClusterTime,
     failed: Option<Box<Failed>>,
 }
 
@@ -108,6 +110,7 @@ static UNUSED: Use = Use {
     used_at: ClusterTime::from_micros(0),
     minutes: [[0; 3]; 2],
     succeeded_at: ClusterTime::ZERO,
+    slow_at: ClusterTime::ZERO,
     failed: None,
 };
 
@@ -564,20 +567,19 @@ impl Client {
         message.pid = self.pid;
         message.first_contact_at = Some(convert::timestamp(self.first_contact_at));
         message.stream_ended_at = self.stream_ended_at.map(convert::timestamp);
-        let succeeded_at = named.map(|(_, used)| used.succeeded_at);
-        message.last_success_at = succeeded_at
-            .filter(|at| *at > ClusterTime::ZERO)
-            .map(convert::timestamp);
+        let stated = |at: ClusterTime| (at > ClusterTime::ZERO).then(|| convert::timestamp(at));
+        message.last_success_at = named.and_then(|(_, used)| stated(used.succeeded_at));
+        message.last_slow_at = named.and_then(|(_, used)| stated(used.slow_at));
         message.dropped_outcomes = self.dropped_outcomes;
         message.last_failure_at = failed.map(|failed| convert::timestamp(failed.last_at));
         match (&query.name, failed) {
             // The healthy callers of a circuit are only counted.
-            (Some(_), None) => return Some(message),
+            (Some(_), None) if message.last_slow_at.is_none() => return Some(message),
             (Some(_), Some(failed)) => {
                 message.last_reason = failed.reason.as_deref().map(str::to_owned);
                 message.total_failures = failed.total;
             }
-            (None, _) => {}
+            _ => {}
         }
         message.address = self
             .address
@@ -634,6 +636,9 @@ impl Use {
         }
         if results.map_or(summary.successes, |results| results.summary.successes) > 0 {
             self.succeeded_at = self.used_at;
+        }
+        if summary.slow > 0 {
+            self.slow_at = self.used_at;
         }
         if failures == 0 {
             return;

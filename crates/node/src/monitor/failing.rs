@@ -27,8 +27,11 @@ pub(crate) struct Failing {
 }
 
 impl Failing {
-    /// Whether a replica fails, or did so until it left.
+    /// Whether a replica fails or has slow calls, or did so until it left.
     pub(crate) fn includes(self, client: &v1::Client) -> bool {
+        if client.last_slow_at.is_some() && time_of(client.last_slow_at).ms_until(self.now) < RECENT_MS {
+            return true;
+        }
         if client.suspect || client.last_failure_at.is_none() {
             return client.suspect;
         }

@@ -54,8 +54,9 @@ fn add_client(client: &mut v1::Client, mut other: v1::Client) {
     } else {
         client.node_id
     };
-    // For a circuit, only nodes with failures send the texts.
-    if time_of(other.last_failure_at) > time_of(client.last_failure_at) {
+    // For a circuit, only nodes with failures or slow calls send the texts.
+    let trouble = |client: &v1::Client| [client.last_failure_at, client.last_slow_at].map(time_of);
+    if trouble(&other) > trouble(client) {
         std::mem::swap(client, &mut other);
     }
     client.node_id = node_id;
@@ -63,6 +64,7 @@ fn add_client(client: &mut v1::Client, mut other: v1::Client) {
     let later = |a, b| std::cmp::max_by_key(a, b, |at| time_of(*at));
     client.last_contact_at = later(client.last_contact_at, other.last_contact_at);
     client.last_success_at = later(client.last_success_at, other.last_success_at);
+    client.last_slow_at = later(client.last_slow_at, other.last_slow_at);
     client.stream_ended_at = later(client.stream_ended_at, other.stream_ended_at);
     client.first_contact_at =
         std::cmp::min_by_key(client.first_contact_at, other.first_contact_at, |at| time_of(*at));

@@ -96,6 +96,15 @@ impl BulkArgs {
     }
 }
 
+/// When the calls of circuits resume that are opened in this way.
+fn resumption(open: &v1::BulkOpen) -> String {
+    match open.expiry.and_then(|expiry| expiry.kind) {
+        Some(v1::expiry::Kind::Ms(ms)) => format!("in {}, if a probe succeeds", format::exact_duration(ms)),
+        Some(v1::expiry::Kind::Never(_)) => "after `brama close`".to_owned(),
+        None => "at the expiry of each policy, if a probe succeeds".to_owned(),
+    }
+}
+
 fn parse_id(text: &str) -> Result<[u8; 16], String> {
     <[u8; 16]>::from_hex(text)
         .map_err(|_| "expected the 32 hexadecimal digits that the command printed".to_owned())
@@ -112,6 +121,10 @@ impl Selection {
     ) -> CommandResult {
         let changes_state = matches!(action, Action::Open(_) | Action::Close(_) | Action::Reset(_));
         let changes_policy = matches!(action, Action::Configure(_));
+        let resumption = match &action {
+            Action::Open(open) => Some(resumption(open)),
+            _ => None,
+        };
         let command = v1::BulkRequest {
             action: Some(action),
             reason,
@@ -122,6 +135,11 @@ impl Selection {
             writeln!(std::io::stdout(), "{}", result.text(self.dry_run))?;
         }
         if result.changed > 0 && !self.dry_run {
+            if let Some(when) = resumption.filter(|_| !connection.json) {
+                eprint_line(&format!(
+                    "note: calls resume {when}; for maintenance, use `brama mode --select CONDITIONS forced_open`"
+                ));
+            }
             if changes_state {
                 self.note_modes(connection).await;
             } else if changes_policy {

@@ -14,7 +14,7 @@ use crate::client::args::caller::{CallerArgs, origin};
 use crate::client::args::policy_flags::PolicyArgs;
 use crate::client::args::{
     ConsistencyArg, NameArg, OptionalNameArg, parse_consistency, parse_expiry, parse_key_value,
-    parse_milliseconds, require_field,
+    parse_milliseconds, require_field, shell_args,
 };
 use crate::client::connection::Connection;
 use crate::client::lookup::names;
@@ -311,6 +311,7 @@ pub(crate) async fn configure(args: Configure) -> CommandResult {
         origin: origin(),
         if_revision: args.if_revision,
         release: args.release,
+        reason: None,
     };
     class_rules::check_configure(&args.connection, &request).await?;
     let response = args.connection.call(request.clone()).await?;
@@ -406,7 +407,29 @@ pub(crate) async fn open(args: Open) -> CommandResult {
         origin: origin(),
     };
     let response = args.connection.call(request).await?;
-    print_manual_response(&args.connection, &response)
+    print_manual_response(&args.connection, &response)?;
+    if let Some(circuit) = response
+        .circuit
+        .filter(|circuit| circuit.mode.is_none() && !args.connection.json)
+        && let Some(name) = &circuit.name
+    {
+        let maintenance = format!("brama mode {} forced_open", shell_args(name));
+        eprint_line(&match &circuit.expires_at {
+            Some(at) => format!(
+                "note: calls resume in {}, at {}, if a probe succeeds; for maintenance, use `{maintenance}`",
+                format::duration(format::remaining(
+                    at,
+                    format::cluster_time(response.header.as_ref())
+                )),
+                format::event_time(at)
+            ),
+            None => format!(
+                "note: calls resume after `brama close {}`; for maintenance, use `{maintenance}`",
+                shell_args(name)
+            ),
+        });
+    }
+    Ok(())
 }
 
 pub(crate) async fn close(args: Close) -> CommandResult {

@@ -157,7 +157,10 @@ pub(crate) async fn status(args: Status) -> CommandResult {
     let has_failed = circuit
         .last_failure_at
         .is_some_and(|at| format::elapsed(&at, now) < RECENT_FAILURE);
-    let failing_hosts = match has_failed || circuit.incident.is_some() {
+    let failing_hosts = match has_failed
+        || convert::condition_of(circuit) == Condition::Failing
+        || circuit.incident.is_some()
+    {
         true => hosts::failing_hosts(&args.connection, name.clone()).await,
         false => None,
     };

@@ -57,6 +57,13 @@ impl<'a> Row<'a> {
         (self.circuit.incident.as_ref()).is_some_and(|incident| incident.rule == "manual")
     }
 
+    /// Whether it is down, and nobody has tried to call it lately.
+    pub(crate) fn is_idle_outage(&self) -> bool {
+        let is_called =
+            |traffic: &v1::CircuitTraffic| traffic.calls_per_second + traffic.rejected_per_second > 0.0;
+        self.condition() == Condition::Down && !self.traffic.is_some_and(is_called)
+    }
+
     /// The start of the incident, or else of the mode.
     fn since(&self, now: SystemTime) -> String {
         let circuit = self.circuit;

@@ -14,7 +14,10 @@ pub(crate) fn suspended(client: &v1::SuspectClient) -> String {
 }
 
 pub(crate) fn standing(client: &v1::Client) -> Option<&'static str> {
-    (client.suspect.then_some("suspended")).or(client.gone.then_some("gone"))
+    let is_slow = client.last_slow_at.map(|at| at.seconds) > client.last_failure_at.map(|at| at.seconds);
+    (client.suspect.then_some("suspended"))
+        .or(client.gone.then_some("gone"))
+        .or(is_slow.then_some("slow calls"))
 }
 
 pub(crate) fn pid_suffix(client: &v1::Client) -> String {

@@ -227,3 +227,24 @@ fn a_node_writes_backups_regularly_and_keeps_the_newest() {
     site.wait_for_log("node1", "the regular backup has failed");
     site.sh("brama register still_served");
 }
+
+#[test]
+fn a_token_for_one_scope_counts_only_its_circuits() {
+    let mut site = Site::init(1);
+    site.start(&[1]);
+    site.sh(
+        "brama register a --scope shop; brama register b --scope bank; brama register c
+        brama token create shop --role observe --scope shop --out shop.token",
+    );
+    for (token, count) in [("admin", "3 circuits"), ("shop", "1 circuit")] {
+        for command in ["cluster status", "top --once"] {
+            let out = site
+                .sh(&format!("brama {command} --token-file {token}.token"))
+                .out;
+            assert!(
+                out.lines().next().is_some_and(|line| line.contains(count)),
+                "{out}"
+            );
+        }
+    }
+}

@@ -26,7 +26,9 @@ impl Cluster for Api {
         request: Request<v1::ClusterStatusRequest>,
     ) -> Result<Response<v1::ClusterStatusResponse>, Status> {
         open(request)?;
-        Ok(Response::new(self.node_status()))
+        let mut status = self.node_status();
+        status.circuits = self.circuits_of_caller().await?.unwrap_or(status.circuits);
+        Ok(Response::new(status))
     }
 
     async fn add_learner(
@@ -117,6 +119,15 @@ impl Cluster for Api {
 }
 
 impl Api {
+    /// The number of circuits that the caller may see, or `None` if it may see all.
+    pub(super) async fn circuits_of_caller(&self) -> Result<Option<u64>, Status> {
+        let Some(rights) = access::limited_rights() else {
+            return Ok(None);
+        };
+        let frozen = self.replica.read(brama_core::Machine::freeze);
+        super::read_frozen(frozen, move |machine| Some(machine.circuits_in_scopes(&rights))).await
+    }
+
     /// What this node knows about itself and the cluster.
     pub(super) fn node_status(&self) -> v1::ClusterStatusResponse {
         let status = self.replica.status();

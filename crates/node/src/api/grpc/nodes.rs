@@ -26,7 +26,12 @@ impl Nodes for Api {
     ) -> Result<Response<v1::ListNodesResponse>, Status> {
         open(request)?;
         let members = self.replica.status().members;
-        let nodes = join_all(members.into_iter().map(|member| self.ask(member))).await;
+        let mut nodes = join_all(members.into_iter().map(|member| self.ask(member))).await;
+        if let Some(visible) = self.circuits_of_caller().await? {
+            for status in nodes.iter_mut().filter_map(|node| node.status.as_mut()) {
+                status.circuits = visible;
+            }
+        }
         let revision = self.replica.read(|machine| machine.revision());
         Ok(Response::new(v1::ListNodesResponse {
             header: self.header(revision),

@@ -77,6 +77,7 @@ impl Overview {
             (
                 row.condition(),
                 row.is_opened_by_hand(),
+                row.is_idle_outage(),
                 std::cmp::Reverse(badness(row)),
             )
         });
