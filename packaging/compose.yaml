@@ -16,6 +16,7 @@ x-node: &node
   restart: unless-stopped
   environment:
     BRAMA_NODE__DATA_DIR: /var/lib/brama/data
+    BRAMA_BACKUP__DIR: /var/backups/brama
     # For the health check and `docker compose exec`. Only this node accepts the token.
     BRAMA_ENDPOINTS: 127.0.0.1:7401
     BRAMA_CA: /etc/brama/ca.crt
@@ -37,19 +38,20 @@ services:
     <<: *node
     command: [serve, --config, /etc/brama/node1.toml]
     ports: ["127.0.0.1:7401:7401"]
-    volumes: ["config:/etc/brama:ro", "node1:/var/lib/brama"]
+    volumes: ["config:/etc/brama:ro", "node1:/var/lib/brama", "backups:/var/backups/brama"]
   node2:
     <<: *node
     command: [serve, --config, /etc/brama/node2.toml]
     ports: ["127.0.0.1:7402:7401"]
-    volumes: ["config:/etc/brama:ro", "node2:/var/lib/brama"]
+    volumes: ["config:/etc/brama:ro", "node2:/var/lib/brama", "backups:/var/backups/brama"]
   node3:
     <<: *node
     command: [serve, --config, /etc/brama/node3.toml]
     ports: ["127.0.0.1:7403:7401"]
-    volumes: ["config:/etc/brama:ro", "node3:/var/lib/brama"]
+    volumes: ["config:/etc/brama:ro", "node3:/var/lib/brama", "backups:/var/backups/brama"]
 
 volumes:
+  backups:
   config:
   node1:
   node2:

@@ -38,6 +38,7 @@ KUBECTL = """kubectl() {
 }
 """
 UPGRADE = f"helm upgrade brama {CHART} --reset-then-reuse-values"
+NO_BACKUPS = "--set=withoutBackups=true"
 PROXY = "http://brama:hunter2$(A)'@proxy.example:3128"
 DIGEST = "sha256:" + "0" * 64
 ALL_VALUES = {
@@ -128,13 +129,14 @@ def main() -> None:
 
 
 def check_templates() -> None:
-    run("helm", "lint", "--strict", CHART)
+    run("helm", "lint", "--strict", CHART, NO_BACKUPS)
     # The debug build has a remark after its version.
     version = run("brama", "--version").split()[1].rstrip(",")
     expect(f'appVersion: "{version}"' in (CHART / "Chart.yaml").read_text(), f"appVersion is not {version}")
     for values, problem in [
         ("voters=2", "voters"),
         ("voter=3", "voter"),
+        ("backupClaim=", "withoutBackups=true"),
         ("nodeIds.brama-1=3", "both have the node id 3"),
         ("nodeIds.brama-7=8", "nodeIds names brama-7"),
         ("voters=1,nodeIds.brama-0=2", "the only voter"),
@@ -145,9 +147,16 @@ def check_templates() -> None:
         ("config.node.id=1", "config.node.id cannot be set"),
         ("extraEnv[0].name=BRAMA_NODE__ID", "extraEnv cannot set BRAMA_NODE__ID"),
     ]:
-        result = attempt("helm", "template", "brama", CHART, "--set", values)
+        result = attempt("helm", "template", "brama", CHART, "--set=backupClaim=a", "--set", values)
         expect(result.returncode != 0 and problem in result.stderr, f"{values}: {result.stderr}")
-    on_openshift = ["helm", "template", "brama", str(CHART), "--api-versions=security.openshift.io/v1"]
+    template = ["helm", "template", "brama", str(CHART)]
+    for flags, rule in [
+        ([NO_BACKUPS], "required"),
+        ([NO_BACKUPS, "--set=antiAffinity=preferred"], "preferred"),
+        (["--is-upgrade"], "preferred"),
+    ]:
+        expect(f"{rule}DuringScheduling" in run(*template, *flags), f"{flags}: not {rule}")
+    on_openshift = [*template, NO_BACKUPS, "--api-versions=security.openshift.io/v1"]
     expect("65532" not in run(*on_openshift), "OpenShift would refuse the ids")
     expect("fsGroup: 7" in run(*on_openshift, "--set=podSecurityContext.fsGroup=7"), "an own id is dropped")
 
@@ -156,7 +165,8 @@ def render(values: dict[str, Any]) -> dict[str, Any]:
     """The objects of the release `all` as kube-apiserver accepts them, by `KIND/NAME`."""
     (WORK / "all.json").write_text(json.dumps(values))
     create = "kubectl create --dry-run=server -o jsonpath='{@}{\"\\n\"}' -f -"
-    objects = map(json.loads, shell(f"helm template all {CHART} -f all.json | {create}").splitlines())
+    template = f"helm template all {CHART} {NO_BACKUPS} -f all.json"
+    objects = map(json.loads, shell(f"{template} | {create}").splitlines())
     return {f"{each['kind']}/{each['metadata']['name']}": each for each in objects}
 
 
@@ -221,7 +231,7 @@ def voter_pod(values: dict[str, Any]) -> Any:
 
 def check_pause() -> None:
     def pause(*flags: str) -> list[str]:
-        text = run("helm", "template", "brama", CHART, *flags)
+        text = run("helm", "template", "brama", CHART, NO_BACKUPS, *flags)
         return re.findall(r"(?:GracePeriodSeconds: |sleep: \{seconds: )(\d+)", text)
 
     for flags, wanted in [
@@ -295,8 +305,8 @@ class Cluster:
         Path("packaging").symlink_to(PROJECT / "packaging")
 
     def install(self) -> None:
-        install, create_token = self.page.take("Install")
-        notes = sh(install)
+        claim, install, create_token = self.page.take("Install")
+        notes = sh(claim + install)
         self.expect_members(voters={1, 2, 3})
         sh(create_token)
         [endpoints] = re.findall(r"\S+:7401,\S+", notes)
@@ -320,7 +330,8 @@ class Cluster:
         ]:
             expect_refused(f"{UPGRADE} --set '{values}'", problem)
         expect_refused(f"helm template brama {CHART} --dry-run=server --set voters=1", "stops the nodes")
-        sh(f"{UPGRADE} --dry-run=server --set 'voters=1,removedNodes={{2,3}}'")
+        upgraded = sh(f"{UPGRADE} --dry-run=server --set 'voters=1,removedNodes={{2,3}}'")
+        expect("requiredDuringScheduling" in upgraded, "an upgrade has changed the affinity")
 
     def configure(self) -> None:
         with self.writing(restarts=[]):
@@ -436,8 +447,11 @@ class Cluster:
         expect_refused(once.replace("backup - |", "backup - --from /missing |"), "/missing")
         expect(Path("brama.backup").read_bytes() == good, "a failed backup has destroyed the last one")
         sh("kubectl exec brama-2 -- brama register regular")
-        enable, copy = self.page.take("Back up regularly")
-        sh(enable)
+        schedule, copy = self.page.take("Back up regularly")
+        # A node that finds no backup of its own writes one when it starts.
+        for backup in self.kubelet.pods["brama-0"].folders["backup-claim"].glob("*.backup"):
+            backup.unlink()
+        sh(schedule)
         listing = copy.splitlines()[0]
         wait_for("a backup of each node", lambda: sh(listing).count(".backup") == len(VOTERS))
         sh(copy)
@@ -504,7 +518,7 @@ class Cluster:
         expect(owner == ASSIGNED["runAsUser"], f"the node runs as {owner}")
 
     def install_plain(self) -> None:
-        sh(f"""helm install plain {CHART} --set voters=1,tls.enabled=false
+        sh(f"""helm install plain {CHART} --set voters=1,tls.enabled=false {NO_BACKUPS}
             kubectl rollout status statefulset/plain-brama
             kubectl exec plain-brama-0 -- brama register plain""")
 

@@ -45,6 +45,7 @@ def check(packages: Path, base: Path, page: Page) -> None:
         machine.sh(f"systemctl start {' '.join(f'brama@{node}' for node in NODES)}")
         wait_for("a leader", lambda: machine.attempt(look).returncode == 0)
         machine.sh(f"{client}\nbrama register kept --if-exists keep --timeout 60s")
+        wait_for("a backup", lambda: machine.attempt("ls /var/backups/brama/*.backup").returncode == 0)
         expect(machine.attempt("brama list --endpoints db1.internal:7401").returncode != 0, "no TLS needed")
     for name, part in [
         ("what the unit may write", check_writable_folders),

@@ -19,6 +19,7 @@ const NODE_DAYS: u32 = 365;
 /// The name of the token that a new cluster has.
 const FIRST_TOKEN: &str = "first";
 const TOKEN_FILE: &str = "admin.token";
+const BACKUP_FOLDER: &str = "backups";
 // The templates are links to `config/prometheus`. Cargo copies them into the published crate.
 const PROMETHEUS: &str = include_str!("../templates/prometheus.yml");
 /// The nodes in [`PROMETHEUS`]: those of `brama init` without options.
@@ -172,6 +173,9 @@ fn configuration(
          name = {name}\n\
          # With whom this node creates the cluster, once. The same list in each node's file.\n\
          members = [\n{list}]\n\n\
+         [backup]\n\
+         # One backup an hour. Put this directory on another disk than the data.\n\
+         dir = {backups}\n\n\
          [security]\n\
          mode = \"required\"\n\
          ca_file = {ca}\n\
@@ -180,6 +184,7 @@ fn configuration(
          # The hash of the token in admin.token. Only a new cluster reads it.\n\
          first_token_hash = \"{token_hash}\"\n",
         data = path(format!("data/node{id}")),
+        backups = path(BACKUP_FOLDER.to_owned()),
         client_listen = toml_text(&member.listen(member.ports.0)),
         peer_listen = toml_text(&member.listen(member.ports.1)),
         client_address = toml_text(&member.address(member.ports.0)),
@@ -227,6 +232,11 @@ fn explain(folder: &Path, installed: &Path, members: &[Member]) -> CommandResult
             "\nKeep ca.key and admin.token in a safe place. Nodes do not need them."
         )?;
     }
+    writeln!(
+        out,
+        "\nEach node writes a backup every hour to {}.\nThat directory belongs on another disk than the data: mount one there, or change backup.dir.",
+        installed.join(BACKUP_FOLDER).display()
+    )?;
     let endpoints: Vec<_> = members
         .iter()
         .map(|member| member.address(member.ports.0))

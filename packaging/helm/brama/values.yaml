@@ -39,8 +39,10 @@ nodeIds: {}
 removedNodes: []
 
 # A PersistentVolumeClaim for regular backups, which all pods mount at /var/backups/brama. It needs
-# the access mode ReadWriteMany, and other storage than the data. Empty: no backups.
+# the access mode ReadWriteMany, and other storage than the data. A new install needs it, unless
+# withoutBackups is true.
 backupClaim: ""
+withoutBackups: false
 
 # The folder of the node's data on each volume. A restore needs a new one.
 dataDir: data
@@ -98,8 +100,9 @@ service:
   type: ClusterIP
   annotations: {}
 
-# `required`: no two voters run on one machine. `preferred` also works with fewer machines.
-antiAffinity: preferred
+# `required`: no two voters run on one machine. `preferred` also works with fewer machines, as in a
+# test cluster. Empty: `required` for a new install, and an upgrade keeps what the voters have.
+antiAffinity: ""
 topologyKey: kubernetes.io/hostname
 # As in a pod. A podAntiAffinity here replaces the one above.
 affinity: {}

@@ -8,6 +8,10 @@ are in maintenance there is no majority to lose.
 {{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}
 {{- $files := (lookup "v1" "ConfigMap" .Release.Namespace $name).data -}}
 {{- include "brama.guard.names" (dict "root" . "set" $set) -}}
+{{- $hasBackups := or .Values.backupClaim (dig "backup" "dir" "" (.Values.config | default dict)) -}}
+{{- if not (or $set .Release.IsUpgrade $hasBackups .Values.withoutBackups) -}}
+  {{- fail "without backups, the cluster is lost with its volumes. Set backupClaim to a PersistentVolumeClaim for them (see docs/operate/kubernetes.md), or decline them with withoutBackups=true" -}}
+{{- end -}}
 {{- if and $set $files -}}
   {{- $container := dict -}}
   {{- range $set.spec.template.spec.containers }}{{ if eq .name "brama" }}{{ $container = . }}{{ end }}{{ end -}}

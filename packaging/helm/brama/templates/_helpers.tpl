@@ -190,3 +190,11 @@ A release whose pods have these ids keeps them, because they own its files.
 {{- end -}}
 {{- with .Values.extraEnv }}{{ toYaml . }}{{ end -}}
 {{- end -}}
+
+{{/* Without a value, an upgrade keeps its rule: a stricter one could leave a voter no machine. */}}
+{{- define "brama.antiAffinity" -}}
+{{- $set := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "brama.name" .) -}}
+{{- $required := dig "spec" "template" "spec" "affinity" "podAntiAffinity" "requiredDuringSchedulingIgnoredDuringExecution" "" $set -}}
+{{- $isNew := not (or $set .Release.IsUpgrade) -}}
+{{- .Values.antiAffinity | default (ternary "required" "preferred" (or $isNew (not (empty $required)))) -}}
+{{- end -}}

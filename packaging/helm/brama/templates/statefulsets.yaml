@@ -71,7 +71,7 @@ spec:
         podAntiAffinity:
           {{- if $affinity.podAntiAffinity }}
           {{- toYaml $affinity.podAntiAffinity | nindent 10 }}
-          {{- else if and (eq $role "voter") (eq .Values.antiAffinity "required") }}
+          {{- else if and (eq $role "voter") (eq (include "brama.antiAffinity" .) "required") }}
           requiredDuringSchedulingIgnoredDuringExecution: {{- toYaml (list $term) | nindent 12 }}
           {{- else }}
           preferredDuringSchedulingIgnoredDuringExecution:

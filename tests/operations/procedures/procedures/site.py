@@ -1,6 +1,7 @@
 """The machines of an operator: configurations, processes, disks, and the command line."""
 
 import json
+import re
 import shutil
 import ssl
 import subprocess
@@ -47,7 +48,7 @@ class Site:
         self.nodes = [next(self._unused) for _ in range(3)]
         self.backups.mkdir()
         for node in self.nodes:
-            self._configure(node, node.config.read_text())
+            self._configure(node, re.sub(r"\[backup\].*?\n\n", "", node.config.read_text(), flags=re.S))
 
     def new_node(self) -> Node:
         """Writes certificate and configuration, as in docs/operate/replace-node.md."""

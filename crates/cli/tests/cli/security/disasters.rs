@@ -230,6 +230,25 @@ fn empty_nodes_that_find_backups_wait_for_a_decision() {
 }
 
 #[test]
+fn a_cluster_of_init_survives_the_loss_of_all_data() {
+    let mut site = Site::init_with_backups(3);
+    site.edit_config(1, |text| text.replace("[backup]\n", "[backup]\nevery = '1s'\n"));
+    site.start(&[1, 2, 3]);
+    site.sh("brama register kept");
+    site.until("brama backup - --from backups | brama inspect - | grep kept");
+    kill(&mut site, &[1, 2, 3]);
+    site.sh("rm -r data");
+    site.allow_elections();
+    let [restore, _] = blocks("backup.md", "Empty nodes that find backups", "sh");
+    site.sh(&restore.replace("/var/backups/brama", "backups"));
+    for id in [1, 2, 3] {
+        site.serve(id);
+    }
+    wait_for_voters(&site, &[1, 2, 3]);
+    site.sh("brama status kept");
+}
+
+#[test]
 fn a_tried_backup_touches_nothing_of_the_real_cluster() {
     let receiver = TcpListener::bind("127.0.0.1:0").unwrap();
     receiver.set_nonblocking(true).unwrap();

@@ -74,13 +74,20 @@ impl Site {
         }
     }
 
-    /// The files of `brama init` for nodes on this machine.
-    pub(crate) fn init(nodes: usize) -> Self {
+    /// The files of `brama init` for nodes on this machine, as it writes them.
+    pub(crate) fn init_with_backups(nodes: usize) -> Self {
         let site = Self::empty();
         site.sh(&format!(
             "brama init . --host {}",
             vec!["127.0.0.1"; nodes].join(",")
         ));
+        site
+    }
+
+    /// The same without the section `[backup]`, so that only the test writes backups.
+    pub(crate) fn init(nodes: usize) -> Self {
+        let site = Self::init_with_backups(nodes);
+        site.sh(r"sed -i '/^\[backup\]/,/^$/d' node*.toml");
         site
     }
 
