@@ -44,18 +44,9 @@ async fn pay_later(amount: u32, why: NotMade) -> Result<&'static str, String> {
 
 /// Starts also while the cluster is away.
 async fn start_without_cluster(endpoints: Vec<String>) -> Result<Client, brama_client::Error> {
-    use brama_client::Error;
     let client = Client::builder().endpoints(endpoints).connect_lazy()?;
     let payments = client.circuit("payment_api");
-    let policy = Policy {
-        max_attempts: Some(3),
-        ..Policy::default()
-    };
-    match payments.register_with(policy).await {
-        Ok(_) => {}
-        Err(error @ (Error::InvalidArgument { .. } | Error::LimitReached { .. })) => return Err(error),
-        Err(error) => println!("will be registered later: {error}"),
-    }
+    payments.declare(Policy::new().adaptive(true)).await?;
     Ok(client)
 }
 
@@ -81,8 +72,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .actor("shop")
         .timeout(Duration::from_secs(3))
         .on_unreachable(OnUnreachable::LocalBreaker)
-        .connect()
-        .await?;
+        .connect_lazy()?;
     let payments = client.circuit("payment_api").scope("quickstart");
 
     // Every replica does this when it starts. The newest one sets the policy. This one lets the

@@ -33,8 +33,7 @@ async fn main() -> std::result::Result<(), Box<dyn std::error::Error>> {
         .unwrap_or_else(|| "http://127.0.0.1:7401/readyz".to_owned());
     let client = Client::builder()
         .endpoints(["127.0.0.1:7401", "127.0.0.1:7402"])
-        .connect()
-        .await?;
+        .connect_lazy()?;
     let upstream = client.circuit("upstream").scope("reqwest");
 
     let web = reqwest::Client::new();

@@ -10,9 +10,9 @@
 //! use brama_client::{CallError, Client, Policy, blocking};
 //!
 //! let settings = Client::builder().endpoints(["10.0.0.1:7401", "10.0.0.2:7401"]);
-//! let client = blocking::Client::connect(settings)?;
+//! let client = blocking::Client::connect_lazy(settings)?;
 //! let payments = client.circuit("payment_api");
-//! payments.register_with(Policy { max_attempts: Some(3), ..Policy::default() })?;
+//! payments.declare(Policy::new().adaptive(true))?;
 //! match payments.call(charge) {
 //!     Ok(receipt) => println!("paid: {receipt}"),
 //!     Err(CallError::Rejected { retry_after, .. }) => println!("retry in {retry_after:?}"),
@@ -210,6 +210,14 @@ impl Circuit {
             circuit: self.circuit.keep_policy(),
             runtime: self.runtime.clone(),
         }
+    }
+
+    /// As [`Circuit::declare`](crate::Circuit::declare).
+    ///
+    /// # Errors
+    /// As the async method.
+    pub fn declare(&self, policy: crate::Policy) -> Result<(), Error> {
+        self.runtime.block_on(self.circuit.declare(policy))
     }
 
     /// As [`Circuit::register_with`](crate::Circuit::register_with).

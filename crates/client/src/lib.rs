@@ -6,9 +6,9 @@
 //! use brama_client::{CallError, Client, Policy};
 //!
 //! let endpoints = ["10.0.0.1:7401", "10.0.0.2:7401", "10.0.0.3:7401"];
-//! let client = Client::builder().endpoints(endpoints).connect().await?;
+//! let client = Client::builder().endpoints(endpoints).connect_lazy()?;
 //! let payments = client.circuit("payment_api");
-//! payments.register(Policy::new().adaptive(true)).await?;
+//! payments.declare(Policy::new().adaptive(true)).await?;
 //!
 //! match payments.call(charge()).await {
 //!     Ok(receipt) => println!("paid: {receipt}"),

@@ -202,6 +202,25 @@ impl Circuit {
         }
     }
 
+    /// Gives the circuit its policy when a service starts, even while the cluster is down.
+    ///
+    /// This is [`Circuit::register`], except that a missing answer or a refusal only logs a
+    /// warning. The client then decides with this policy, and registers the circuit later. It waits
+    /// for the cluster for at most the client's timeout.
+    ///
+    /// # Errors
+    /// [`Error::InvalidArgument`] if the name or the policy is invalid.
+    pub async fn declare(&self, policy: Policy) -> Result<(), Error> {
+        match self.register(policy).await {
+            Err(error @ Error::InvalidArgument { .. }) => return Err(error),
+            Err(error) => {
+                tracing::warn!(%error, circuit = escaped(&self.name), "the circuit is not registered yet")
+            }
+            Ok(_) => {}
+        }
+        Ok(())
+    }
+
     /// Registers the circuit with this policy. Every replica can do this when it starts. An
     /// existing circuit gets the policy if that [follows the deployment](Self::follow_deployment).
     /// A circuit without a policy needs no registration: its first call creates it.

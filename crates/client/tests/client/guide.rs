@@ -49,6 +49,30 @@ async fn pay(amount: u32) -> Result<u32, NotMade> {
 }
 
 #[tokio::test]
+async fn the_first_example_starts_while_the_cluster_is_down() {
+    // It accepts connections, and answers nothing.
+    let node = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let settings = Client::builder().endpoints([node.local_addr().unwrap().to_string()]);
+    let client = settings
+        .timeout(Duration::from_millis(100))
+        .connect_lazy()
+        .unwrap();
+    let payments = client.circuit("payment_api");
+    let invalid = client
+        .circuit("other")
+        .declare(Policy::new().max_attempts(0))
+        .await;
+    assert!(matches!(invalid, Err(Error::InvalidArgument { .. })));
+    payments.declare(Policy::new().max_attempts(1)).await.unwrap();
+    let fail = || payments.call(async { Err::<(), _>(std::io::Error::other("down")) });
+    assert!(matches!(fail().await, Err(brama_client::CallError::Inner(_))));
+    assert!(matches!(
+        fail().await,
+        Err(brama_client::CallError::Rejected { .. })
+    ));
+}
+
+#[tokio::test]
 async fn payments_stop_while_the_bank_is_down() {
     let cluster = FakeCluster::start().await.unwrap();
     let client = cluster.client().unwrap();
@@ -74,13 +98,12 @@ async fn a_service_registers_the_recommended_policy() {
     assert!(register(&client.circuit("payment_api")).await.unwrap());
 }
 
-async fn connect_with_security(endpoints: [&str; 1]) -> Result<Client, Error> {
+fn connect_with_security(endpoints: [&str; 1]) -> Result<Client, Error> {
     // The cluster has `[security]`: BRAMA_CA and BRAMA_TOKEN_FILE say where the files are.
     let client = Client::builder()
         .endpoints(endpoints)
         .credentials_from_env()
-        .connect()
-        .await?;
+        .connect_lazy()?;
     Ok(client)
 }
 
@@ -88,7 +111,8 @@ async fn connect_with_security(endpoints: [&str; 1]) -> Result<Client, Error> {
 async fn without_variables_there_are_no_credentials() {
     let unused = brama_harness::ports::Port::reserve().unwrap();
     let address = unused.address().to_string();
-    let error = connect_with_security([&address]).await.unwrap_err();
+    let client = connect_with_security([&address]).unwrap();
+    let error = register(&client.circuit("payment_api")).await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { .. }), "{error:?}");
 }
 
