@@ -56,7 +56,7 @@ public record BramaProperties(
 
   /** Which calls of {@code transitionTo..} and {@code reset} change the fleet. */
   public enum Transitions {
-    /** All but those while Spring creates its beans. */
+    /** All but those while Spring creates its beans or starts the application. */
     AFTER_START,
     /** None. */
     LOCAL,

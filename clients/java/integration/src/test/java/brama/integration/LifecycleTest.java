@@ -25,6 +25,7 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.springframework.beans.factory.DisposableBean;
 import org.springframework.beans.factory.SmartInitializingSingleton;
+import org.springframework.boot.ApplicationRunner;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
 import org.springframework.cloud.context.environment.EnvironmentChangeEvent;
 import org.springframework.cloud.context.scope.refresh.RefreshScope;
@@ -166,6 +167,11 @@ class LifecycleTest {
     }
 
     @Bean
+    ApplicationRunner runner(CircuitBreakerRegistry registry) {
+      return arguments -> registry.circuitBreaker("run").transitionToDisabledState();
+    }
+
+    @Bean
     @Lazy
     String late(CircuitBreakerRegistry registry) {
       registry.circuitBreaker("lazy").transitionToDisabledState();
@@ -184,7 +190,7 @@ class LifecycleTest {
     try (var logs = new Logs();
         var shop = Instance.withoutWeb(Commanding.class, ENDPOINTS, "brama.scope=start", LAZY)) {
       shop.context().getBean("late");
-      assertEquals(4, logs.count("while Spring creates its beans"));
+      assertEquals(5, logs.count("while Spring creates its beans"));
       await(1L, () -> logs.count("start / forced is in the mode FORCED_OPEN"));
       await(true, () -> shop.circuit("start", "opened").snapshot().shared());
       assertEquals(
@@ -196,6 +202,8 @@ class LifecycleTest {
       assertEquals(State.CLOSED, Cluster.status("start", "opened").state());
       assertEquals(Mode.NORMAL, modeOf("start", "bank"));
       assertEquals(Mode.NORMAL, modeOf("start", "lazy"));
+      assertEquals(CircuitBreaker.State.DISABLED, shop.breaker("run").getState());
+      assertEquals(Mode.NORMAL, modeOf("start", "run"));
       shop.breaker("bank").transitionToForcedOpenState();
       assertEquals(Mode.FORCED_OPEN, modeOf("start", "bank"));
     }

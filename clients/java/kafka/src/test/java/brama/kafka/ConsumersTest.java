@@ -93,6 +93,7 @@ class ConsumersTest {
     recipeGivesUpPoison("adaptive", ADAPTIVE, 7);
     recipeShipsSlowBacklogOnce();
     recipeLeavesOthersAlone();
+    defaultHandlerCountsNoRejection();
     // Ten attempts at once would drop each record of the outage, which has 72.
     Future<Integer> dropped = dropsOfUsualListener("adaptive", ANSWERS_503, outage);
     checks.add(() -> assertTrue(dropped.get() <= Fleet.REPLICAS, "dropped: " + dropped.get()));
@@ -283,6 +284,21 @@ class ConsumersTest {
           Thread.sleep(2000); // The time for a call too many.
           assertEquals(
               List.of("early-retry", "order-0"), second.warehouse.calls.stream().sorted().toList());
+          return 0;
+        });
+  }
+
+  /** The circuit opens at the third failure, so rejections lie between the later attempts. */
+  private void defaultHandlerCountsNoRejection() throws Exception {
+    Fleet fleet = replica("plain", "plain", Duration.ZERO);
+    Policy policy = Policy.empty().maxAttempts(3).expiry(Duration.ofMillis(1500));
+    cell(
+        () -> fleet.start(PlainOrders.class, policy, TIMEOUT),
+        () -> {
+          fleet.send("poison");
+          fleet.send("order");
+          fleet.await("the good order is shipped", () -> fleet.open().size() == 1);
+          assertEquals(10, Collections.frequency(fleet.warehouse.calls, "poison-0"));
           return 0;
         });
   }
