@@ -1,7 +1,11 @@
 //! Decodes the files that users write: configurations, policy files, tokens and certificates.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, Read as _};
 use std::path::Path;
+
+/// The largest file that [`read`] accepts. Parsing TOML takes about 30 times a file's size.
+pub const MAX_FILE_BYTES: usize = 2 * 1024 * 1024;
 
 /// Why the bytes of a file are no text. The message has no part of the file, which can be secret.
 #[derive(Debug, thiserror::Error)]
@@ -52,10 +56,18 @@ pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
 /// Reads a file, and [decodes](decode) it.
 ///
 /// # Errors
-/// Those of the operating system, or [`NotText`] with the kind [`io::ErrorKind::InvalidData`].
+/// Those of the operating system, [`NotText`] with the kind [`io::ErrorKind::InvalidData`], or
+/// [`io::ErrorKind::FileTooLarge`] past [`MAX_FILE_BYTES`].
 pub fn read(path: &Path) -> io::Result<String> {
-    decode(&std::fs::read(path)?)
-        .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))
+    let mut bytes = Vec::new();
+    File::open(path)?
+        .take(MAX_FILE_BYTES as u64 + 1)
+        .read_to_end(&mut bytes)?;
+    if bytes.len() > MAX_FILE_BYTES {
+        let problem = format!("it is larger than the limit of {} MiB", MAX_FILE_BYTES >> 20);
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, problem));
+    }
+    decode(&bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))
 }
 
 #[cfg(test)]
@@ -82,6 +94,12 @@ mod tests {
                 assert_eq!(decode(&bytes).ok().as_deref(), Some(TEXT), "{bytes:?}");
             }
         }
+    }
+
+    #[test]
+    fn an_endless_file_is_refused() {
+        let error = read(Path::new("/dev/zero")).map_err(|error| error.kind());
+        assert_eq!(error, Err(io::ErrorKind::FileTooLarge));
     }
 
     #[test]

@@ -158,8 +158,9 @@ fn http_status(code: Code, reason: Option<&str>) -> StatusCode {
         Code::PermissionDenied => StatusCode::FORBIDDEN,
         Code::NotFound => StatusCode::NOT_FOUND,
         Code::AlreadyExists | Code::FailedPrecondition | Code::Aborted => StatusCode::CONFLICT,
-        // Events after the cursor are no longer kept.
-        Code::OutOfRange => StatusCode::GONE,
+        Code::OutOfRange if reason == Some(ErrorReason::EventsCompacted.as_str_name()) => StatusCode::GONE,
+        // tonic refuses a message that is too large with this code.
+        Code::OutOfRange => StatusCode::PAYLOAD_TOO_LARGE,
         Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
         Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
         Code::Unavailable | Code::Cancelled => StatusCode::SERVICE_UNAVAILABLE,

@@ -73,6 +73,7 @@ async fn errors_have_a_status_a_reason_and_a_field() {
     let cluster = TestCluster::start().await;
     let address = cluster.node(0).client_address();
     cluster.register(0, &name("known"), v1::Policy::default()).await;
+    let large_message = format!("{{\"actor\": \"{}\"}}", "x".repeat(5 << 20));
     let large = format!("{{\"reason\": \"{}\"}}", "x".repeat(2 << 20));
     let cases = [
         ("GET", "/v1/circuits/unknown", "", 404, "CIRCUIT_NOT_FOUND", ""),
@@ -219,6 +220,7 @@ async fn errors_have_a_status_a_reason_and_a_field() {
             "REQUEST_TOO_LARGE",
             "",
         ),
+        ("POST", "/v1/policies/apply", &large_message, 413, "", ""),
         ("POST", "/v1/cluster/members/9/promote", "{}", 409, "REFUSED", ""),
         (
             "POST",

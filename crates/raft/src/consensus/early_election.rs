@@ -24,6 +24,7 @@ use std::time::Duration;
 use openraft::async_runtime::watch::WatchReceiver as _;
 use openraft::raft::TransferLeaderRequest;
 use parking_lot::Mutex;
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use brama_proto::internal as pb;
@@ -80,9 +81,20 @@ impl EarlyElection {
         }
     }
 
+    /// This node's vote. `None` if consensus has stopped.
+    pub(crate) async fn vote(&self) -> Option<Vote> {
+        // openraft's `with_raft_state` logs an error if its caller has stopped waiting.
+        let (sender, receiver) = oneshot::channel();
+        let asked = self
+            .raft
+            .external_request(|state| _ = sender.send(*state.vote_ref()));
+        asked.await.ok()?;
+        receiver.await.ok()
+    }
+
     /// What this node sees. `None` if consensus has stopped.
     pub(crate) async fn view(&self) -> Option<View> {
-        let vote = self.raft.with_raft_state(|state| *state.vote_ref()).await.ok()?;
+        let vote = self.vote().await?;
         let leader = vote.leader_id.voted_for;
         let is_gone = *self.gone.lock() == Some(leader) && !self.inbound.is_connected(leader);
         Some(View {

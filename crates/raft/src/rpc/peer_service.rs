@@ -87,8 +87,9 @@ impl PeerService {
             request.last_log_id.map(log_id_from_pb),
         );
         if request.leadership_transfer {
-            let own = self.raft.with_raft_state(|state| *state.vote_ref());
-            read.leadership_transfer_from = transferring_leader(&read.vote, own.await.map_err(internal)?);
+            let own = self.early_election.vote().await;
+            let own = own.ok_or_else(|| internal("consensus has stopped"))?;
+            read.leadership_transfer_from = transferring_leader(&read.vote, own);
         }
         Ok(read)
     }
