@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::schema::{Kind, MessageType, Shape};
 
 /// The requests that report calls, and the messages that no other request contains.
-const REPORTS: [&str; 12] = [
+const REPORTS: [&str; 13] = [
     "ReportRequest",
     "SuccessRequest",
     "FailureRequest",
@@ -22,6 +22,7 @@ const REPORTS: [&str; 12] = [
     "FailureFacts",
     "MemberFacts",
     "OfflineCalls",
+    "Unanswered",
     "Session",
 ];
 
