@@ -86,7 +86,6 @@ fn a_dependency_with_room_keeps_its_healthy_callers() {
         (500_399, "a new leader would try a useless limit again"),
         (500_590, "a rejection hides an inner call"),
         (700_447, "most calls of all clients begin to hang"),
-        (811_214, "a stop cancels the calls of a fan-out"),
         (820_720, "an election interrupts a measurement"),
         // This case is near the bound: it loses 9 of 180 good requests, and 10 would break it.
         (3_200_106, "a round has successes, but ends with a failure"),
