@@ -112,7 +112,7 @@ func TestReasonsNameARefusedConnectionAndACode(t *testing.T) {
 func TestNoBodyOfAResponseBecomesAReason(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		w.WriteHeader(http.StatusBadRequest)
+		w.WriteHeader(http.StatusBadGateway)
 		w.Write([]byte(`{"error": "the IBAN of a customer"}`))
 	}))
 	defer server.Close()
@@ -124,7 +124,7 @@ func TestNoBodyOfAResponseBecomesAReason(t *testing.T) {
 	if err := circuit.Do(background, login); !strings.Contains(err.Error(), "IBAN") {
 		t.Fatal(err)
 	}
-	if reason := circuit.Do(background, login).(*brama.RejectedError).Reason; reason != "oauth2.RetrieveError: HTTP status 400" {
+	if reason := circuit.Do(background, login).(*brama.RejectedError).Reason; reason != "oauth2.RetrieveError: HTTP status 502" {
 		t.Fatal(reason)
 	}
 }
