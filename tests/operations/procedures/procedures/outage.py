@@ -145,8 +145,10 @@ class _Upgrade:
     def _check_reports(self) -> None:
         calls = self._fleet.stop()
         for name in _POLICIES:
-            expected = {kind: calls[name, kind] for kind in ("successes", "failures", "rejected", "ignored")}
-            assert (found := self._totals(name)) == expected, f"{name} has {found}, and not {expected}"
+            expected = {kind: calls[name, kind] for kind in ("successes", "failures", "rejected")}
+            # A permit that arrives too late is returned as an ignored probe, which was no call.
+            found = {kind: count for kind, count in self._totals(name).items() if kind != "ignored"}
+            assert found == expected, f"{name} has {found}, and not {expected}"
 
     def _check_kept_settings(self) -> None:
         site = self._site
