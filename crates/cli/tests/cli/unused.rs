@@ -41,6 +41,36 @@ fn a_full_table_gives_the_place_of_a_dead_host_to_a_new_circuit() {
 }
 
 #[test]
+fn a_table_full_of_open_circuits_hides_no_outage_of_another_service() {
+    let node = OneNode::start("[limits]\nmax_circuits = 20");
+    // A new replica registers a circuit, and reports five failures of it.
+    let fail = |service: &str, circuit: &str| {
+        let (id, name) = (
+            format!("{:032x}", rand::random::<u128>()),
+            json!({"identifier": circuit}),
+        );
+        let body = json!({
+            "client": {"instance": id, "service": service},
+            "session": {"id": id, "sequence": 1},
+            "circuits": [{"name": name, "register": {}}],
+            "items": [{"name": name, "outcomes": vec!["failure"; 5]}],
+        });
+        let (status, text) = http::request(&node.endpoints[0], "POST", "/v1/client/sync", &body.to_string());
+        assert_eq!(status, 200, "{text}");
+    };
+    (0..20).for_each(|host| fail("crawler", &format!("host{host}")));
+    let is_down = |name| node.run(&["status", name]).out.contains("incident");
+    eventually(|| is_down("host19").then_some(()));
+    eventually(|| {
+        fail("crawler", "host0");
+        fail("shop", "payments");
+        is_down("payments").then_some(())
+    });
+    eventually(|| node.run(&["incidents"]).out.contains("unused").then_some(()));
+    assert!(is_down("host0"), "this outage still gets calls");
+}
+
+#[test]
 fn top_and_the_status_of_the_cluster_warn_before_the_table_is_full() {
     let node = OneNode::start("[limits]\nmax_circuits = 20");
     let register = |hosts: std::ops::Range<u32>| {

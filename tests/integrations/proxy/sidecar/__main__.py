@@ -5,7 +5,19 @@ import sys
 import time
 from contextlib import ExitStack
 
-from . import aws, certificates, company, deployment, file, fleet, programs, reference, sdks, secrets, troubles
+from . import (
+    aws,
+    certificates,
+    company,
+    deployment,
+    file,
+    fleet,
+    programs,
+    reference,
+    sdks,
+    secrets,
+    troubles,
+)
 from .stage import Stage
 
 CHECKS = {

@@ -61,7 +61,7 @@ def check(stage: Stage) -> None:
     proxy = stage.file_proxy("certificates", ADMIN + text, names)
     for port, (host, _, path, status, part) in zip(proxy.ports, cases, strict=True):
         response, body = send(port, path)
-        assert response.status == status and part in body.replace(" = ", "="), (host, body)
+        assert (response.status, part in body.replace(" = ", "=")) == (status, True), (host, body)
 
     for key, problem in [("old.key", "not the key of"), ("p521.key", "P-521")]:
         proxy.file.write_text(ADMIN + text.replace("caller.key", key))

@@ -70,6 +70,7 @@ def check_slow_upload(stage: Stage) -> None:
             connection.recv(size)
 
     threading.Thread(target=read_slowly, daemon=True).start()
-    text = dependency("slow", f"http://{HOST}:{server.getsockname()[1]}").replace(f'"{PATIENCE:.0f}s"', '"3s"')
+    text = dependency("slow", f"http://{HOST}:{server.getsockname()[1]}")
+    text = text.replace(f'"{PATIENCE:.0f}s"', '"3s"')
     response, body = send(stage.file_proxy("slow", ADMIN + text).ports[0], "/", "x" * size)
     assert response.status == 200, body
