@@ -41,7 +41,7 @@ const PASSING = [undefined, "OUTCOME_UNKNOWN", "NO_LEADER", "OVERLOADED", "TOO_M
 /**
  * Asks the cluster what a command would change, page by page.
  * @param {Command} command
- * @param {import("./types.js").Selector[]} names The command is for the circuits that match any of them.
+ * @param {import("./types.js").Selector[]} names A circuit must match one of them.
  * @param {(circuit: Circuit) => boolean} isWanted For conditions that a selector cannot express.
  * @returns {AsyncGenerator<Preview>} All that is known after each page.
  */

@@ -172,7 +172,7 @@ function showField(problem) {
  * @param {string} props.button
  * @param {(form: FormData, closed: AbortSignal) => Promise<Done | undefined>} props.submit
  * @param {(done?: Done) => void} props.close Called again for an answer that comes after "Cancel".
- * @param {(form: FormData) => void} [props.change] Gets the form after each input and each rendering.
+ * @param {(form: FormData) => void} [props.change] Gets the form after each input or rendering.
  * @param {boolean} [props.isReady] Whether the form can be sent.
  * @param {boolean} [props.onlyReads] `submit` changes nothing, and the dialog stays open after it.
  * @param {string} [props.caution] What people must read before they confirm. It stays beside the button.

@@ -29,7 +29,8 @@ import { ROOT } from "./urls.js";
 
 /**
  * The dialog of an action.
- * @param {{ action: Action, now: () => number, close: (done?: Done) => void }} props `now` returns cluster time.
+ * @param {{ action: Action, now: () => number, close: (done?: Done) => void }} props
+ *   `now` returns cluster time.
  */
 export function ActionDialog({ action, now, close }) {
   switch (action.kind) {

@@ -44,7 +44,7 @@ export function duration(ms) {
 }
 
 /**
- * Reads a duration such as `10s`, `30 min` or `1h 30m`, in milliseconds. `undefined`: it is not one.
+ * Reads a duration such as `30 min` or `1h 30m`, in milliseconds. `undefined`: it is not one.
  * @param {string} text
  */
 export function parseDuration(text) {
@@ -91,7 +91,7 @@ const DATE_AND_TIME = new Intl.DateTimeFormat(undefined, { month: "short", day: 
 const WITH_YEAR = new Intl.DateTimeFormat(undefined, { year: "numeric", month: "short", day: "numeric", ...TIME_PARTS });
 
 /**
- * The time of day and its zone, with the date if it is not today, and the year if it is another one.
+ * The time of day and its zone, with the date and the year if they are not the current ones.
  * @param {number | string} time Milliseconds since 1970, or RFC 3339.
  */
 export function clock(time) {

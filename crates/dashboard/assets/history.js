@@ -102,8 +102,8 @@ export function GoToTime({ name, at }) {
 
 /**
  * Asks when another policy would have opened the circuit.
- * @param {{ circuit: Circuit, period?: [number, number], now: () => number, close: () => void }} props
- *   `period` is the range of the page of an earlier time.
+ * @param {{ circuit: Circuit, period?: [number, number], now: () => number,
+ *   close: () => void }} props `period` is the range of the page of an earlier time.
  */
 export function TryPolicy({ circuit, period, now, close }) {
   const [trial, setTrial] = useState(/** @type {Trial | null} */ (null));

@@ -25,8 +25,9 @@ import { NOTABLE_SHARE, shownFigures } from "./traffic.js";
  * @typedef {{ condition: Condition, unsuccessful?: number }} Health With the current share of unsuccessful calls.
  *
  * @typedef Selected
- * @property {Circuit[]} circuits The worst condition first. Outages with calls come before idle ones,
- *   and those before the circuits that somebody has opened. Failing ones are sorted by their share of bad calls.
+ * @property {Circuit[]} circuits The worst condition first. Outages with calls come before idle
+ *   ones, and those before the circuits that somebody has opened. Failing ones are sorted by their
+ *   share of bad calls.
  *   Of the healthy ones, those with a recent incident come first, and then those with
  *   a few failed calls.
  * @property {Counts} counts The circuits in each condition, whatever conditions the query selects.

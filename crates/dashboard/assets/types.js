@@ -196,8 +196,9 @@
  *
  * @typedef {{ service: string, host: string, address: string, version: string, token: string,
  *   node_id: number, last_contact_at: string, dropped_outcomes: number, sessions: string[],
- *   recent?: RecentCalls, last_failure_at?: string, last_slow_at?: string, last_reason?: string, suspect: boolean,
- *   stop?: { rule: DecidingRule, since: string }, pid?: number, gone?: boolean }} Client
+ *   recent?: RecentCalls, last_failure_at?: string, last_slow_at?: string, last_reason?: string,
+ *   suspect: boolean, stop?: { rule: DecidingRule, since: string }, pid?: number,
+ *   gone?: boolean }} Client
  *
  * @typedef {{ service: string, replicas: number, failing_replicas: number, recent?: RecentCalls,
  *   dropped_outcomes: number }} ServiceSummary
