@@ -97,7 +97,7 @@ mod onset_of_a_queue {
 
     special_cases! {
         a_jump_after_a_silence_begins_a_new_rise: assert_eq!(model("far-90", WITH_SLOW_LIMIT, 5101).journal.pages(), 0);
-        only_a_typical_success_ends_that_silence: assert_eq!(model("far-80", false, 41).journal.pages(), 0);
+        only_a_typical_success_ends_that_silence: assert_eq!(model("far-80", false, 166).journal.pages(), 0);
         no_rise_begins_while_most_calls_fail: assert_eq!(case(7_100_618).pages, 0);
         a_lasting_latency_becomes_the_usual_one: holds(7_100_101, Property::NotWorse);
         a_rise_without_evidence_is_forgotten: at_least(ordinary("overload-fan-out", 5001).good, 48.5);
