@@ -101,11 +101,21 @@ impl Setup {
 /// Runs a scenario on a cluster of this feature level. The policy gets the expiry of the scenario.
 pub fn run(scenario: &Scenario, seed: u64, level: FeatureLevel, policy: &Policy) -> (World, Decisions) {
     let expiry = Expiry::Ms((scenario.parameters.expiry * 1000.0) as u64);
+    run_exactly(scenario, seed, level, policy.clone().expiry(expiry))
+}
+
+/// As [`run`], but the policy stays as it is. Without an expiry, a fleet has short open periods.
+pub fn run_exactly(
+    scenario: &Scenario,
+    seed: u64,
+    level: FeatureLevel,
+    policy: Policy,
+) -> (World, Decisions) {
     let setup = Setup {
         level,
         entry_time: scenario.parameters.entry_time,
         is_share_only: scenario.parameters.share_only,
-        ..Setup::new(policy.clone().expiry(expiry), scenario.parameters.replicas)
+        ..Setup::new(policy, scenario.parameters.replicas)
     };
     let mut world = World::new(scenario.clone(), seed);
     let journal = simulate(&mut world, seed, &setup);

@@ -356,3 +356,46 @@ fn a_partial_failure_is_not_taken_for_an_outage() {
         assert!(opened <= 4, "{fault:?}, calls of {latency} s: {runs:?}");
     }
 }
+
+/// Twenty replicas with the default policy, of whose 60 calls a second a share fails for 10 s.
+/// Returns the means of Brama and of local breakers that open for 1 s.
+fn sudden_failure(share: f64, latency: f64) -> [Score; 2] {
+    let mut scenario = named("shard").with(|s| s.during = Fault::Requests(share));
+    scenario.parameters = Parameters {
+        latency,
+        timeout: 20.0,
+        noise: 0.0,
+        expiry: 1.0,
+        from: 15.0,
+        lasts: 10.0,
+        length: 25.1,
+        ..fleet_of(20, 3.0)
+    };
+    let (mut brama, mut local) = (Vec::new(), Vec::new());
+    for seed in 101..=140 {
+        let baseline = Baseline::new(&scenario, seed);
+        let (run, _) = fleet::run_exactly(&scenario, seed, FeatureLevel::NEWEST, Policy::new());
+        brama.push(baseline.score(&run));
+        local.push(baseline.score(&Local::Consecutive.run(&scenario, seed)));
+    }
+    let means = [Score::mean(&brama), Score::mean(&local)];
+    println!("{share} of calls of {latency} s: {means:?}");
+    means
+}
+
+/// In one run of seven, the first failures open the circuit before any rate is known.
+#[test]
+fn the_default_policy_serves_about_as_much_as_local_breakers_when_half_of_all_calls_fail() {
+    for latency in [0.02, 1.0] {
+        let [brama, local] = sudden_failure(0.5, latency);
+        assert!(brama.good >= local.good - 4.0, "{brama:?}, {local:?}");
+    }
+}
+
+#[test]
+fn the_default_policy_wastes_less_than_local_breakers_when_all_calls_fail() {
+    for (latency, factor) in [(0.02, 0.2), (2.0, 0.8)] {
+        let [brama, local] = sudden_failure(1.0, latency);
+        assert!(brama.wasted <= factor * local.wasted, "{brama:?}, {local:?}");
+    }
+}

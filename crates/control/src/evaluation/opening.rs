@@ -8,8 +8,8 @@ use crate::Rule;
 use crate::evaluation::Evaluation;
 use crate::verdict::Verdict;
 
-/// Above this usual failure rate, most calls fail anyway. The few successes can then be those of
-/// slow calls from before the outage, so the rate is not trusted to explain a run.
+/// With `adaptive`, a higher usual failure rate explains no run: most calls fail anyway, and a wrong
+/// stop ends with the next successes. An opening would reject good calls for a whole period.
 const MAX_TRUSTED_FAILURE_RATE: f64 = 0.5;
 
 /// What ends the wait of a circuit whose run of failures has reached its limit.
@@ -118,11 +118,9 @@ impl Evaluation<'_> {
     /// Whether the usual failure rate explains the run of the fleet.
     fn run_can_be_chance(&self) -> bool {
         let (failures, usual) = (self.table.run.counted, self.table.usual_failures.lasting);
-        // Every doubt is worth the whole wait only if a wrong opening costs a whole expiry.
-        let is_costly = !self.circuit.has_built_in_expiry && !self.circuit.policy.adaptive;
-        match is_costly {
-            true => !self.is_significant(failures),
-            false => usual <= MAX_TRUSTED_FAILURE_RATE && usual.powf(failures as f64) > self.tuning.chance,
+        match self.circuit.policy.adaptive {
+            true => usual <= MAX_TRUSTED_FAILURE_RATE && usual.powf(failures as f64) > self.tuning.chance,
+            false => !self.is_significant(failures),
         }
     }
 
