@@ -15,6 +15,7 @@ use super::open;
 use crate::access;
 use crate::api::{Api, MAX_CATCH_UP};
 use crate::errors;
+use crate::tasks::room;
 
 /// How often this node looks whether it knows a change of the members.
 const MEMBERSHIP_POLL: Duration = Duration::from_millis(5);
@@ -27,7 +28,7 @@ impl Cluster for Api {
     ) -> Result<Response<v1::ClusterStatusResponse>, Status> {
         open(request)?;
         let mut status = self.node_status();
-        status.circuits = self.circuits_of_caller().await?.unwrap_or(status.circuits);
+        self.hide_other_scopes([&mut status]).await?;
         Ok(Response::new(status))
     }
 
@@ -119,13 +120,21 @@ impl Cluster for Api {
 }
 
 impl Api {
-    /// The number of circuits that the caller may see, or `None` if it may see all.
-    pub(super) async fn circuits_of_caller(&self) -> Result<Option<u64>, Status> {
+    /// Removes from statuses what a token for some scopes must not learn about the others.
+    pub(super) async fn hide_other_scopes(
+        &self,
+        statuses: impl IntoIterator<Item = &mut v1::ClusterStatusResponse>,
+    ) -> Result<(), Status> {
         let Some(rights) = access::limited_rights() else {
-            return Ok(None);
+            return Ok(());
         };
         let frozen = self.replica.read(brama_core::Machine::freeze);
-        super::read_frozen(frozen, move |machine| Some(machine.circuits_in_scopes(&rights))).await
+        let visible = super::read_frozen(frozen, move |machine| machine.circuits_in_scopes(&rights)).await?;
+        for status in statuses {
+            status.circuits = visible;
+            status.problems.iter_mut().for_each(room::hide_details);
+        }
+        Ok(())
     }
 
     /// What this node knows about itself and the cluster.
