@@ -90,6 +90,21 @@ test("an event of feature level 8 gets its host from the clients", async () => {
   await page.unrouteAll({ behavior: "wait" });
 });
 
+test("a limit that began before the range counts in it, unless it had ended", async () => {
+  for (const [subtypes, count] of [[["shedding_started"], "limited 1 time"], [["shedding_started", "shedding_ended"], "opened 0 times"]]) {
+    // Only the request for the time before the range has steps of a day.
+    await page.route(/\/history\?.*step_ms=86400000/, async (route) => {
+      const json = await (await route.fetch()).json();
+      const time = new Date(Date.parse(json.to) - MINUTE_MS).toISOString();
+      const event = { name: NAME, time, type: "configured", previous_state: "closed", new_state: "closed", shedding: { since: time, cause: "overload", share: 0.5 } };
+      await route.fulfill({ json: { ...json, events: [...subtypes].map((subtype, i) => ({ ...event, subtype, revision: i - 2 })) } });
+    });
+    await visit(pauses[0].time);
+    await page.locator("figcaption").getByText(String(count)).waitFor();
+    await page.unrouteAll({ behavior: "wait" });
+  }
+});
+
 test("a past suspension has its service and host, also without its client and its circuit", async () => {
   await cluster.request("DELETE", "/v1/circuits/ledger?scope=shop");
   await page.route(/\/v1\/.*(callers|clients)/, (route) => route.abort());

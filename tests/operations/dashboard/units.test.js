@@ -5,7 +5,7 @@ import { test } from "node:test";
 
 import { commandIn, namesIn } from "../../../crates/dashboard/assets/commands.js";
 import { readEvents } from "../../../crates/dashboard/assets/event-stream.js";
-import { duration, parseDuration, parseTime, percent, roughly, visible } from "../../../crates/dashboard/assets/format.js";
+import { clock, duration, parseDuration, parseTime, percent, roughly, visible } from "../../../crates/dashboard/assets/format.js";
 import { Model } from "../../../crates/dashboard/assets/model.js";
 import { changeText, changesIn, eventChangeText, originText } from "../../../crates/dashboard/assets/policy.js";
 import { problemsOf } from "../../../crates/dashboard/assets/problems.js";
@@ -17,6 +17,11 @@ import { detail, failures, happened, interventions, meaning, stretches } from ".
 import { suspectText, suspectsOf } from "../../../crates/dashboard/assets/suspensions.js";
 import { fittingRange, marks, scale } from "../../../crates/dashboard/assets/axes.js";
 import { callsIn, shownFigures, shownRates, trafficIn } from "../../../crates/dashboard/assets/traffic.js";
+
+test("a date of another year has its year", () => {
+  assert.match(clock("2020-06-15T12:00:00Z"), /2020/);
+  assert.doesNotMatch(clock(Date.now()), /\d{4}/);
+});
 
 test("durations are written as they are read", () => {
   for (const [ms, text] of /** @type {[number, string][]} */ ([
@@ -303,6 +308,8 @@ test("the worst condition comes first, and failing circuits are sorted by their 
   assert.equal(names(model, { conditions: ["down", "forced"] }), "h j g");
   assert.deepEqual(["open", "half_open", "shedding", "closed"].map((state) => names(model, { states: [state] })), ["g", "h", "j i", "b a"]);
   const copy = model.copy();
+  model.traffic = new Map([["j", traffic(0, { calls_per_second: 0, rejected_per_second: 4 })]]);
+  assert.equal(names(model, { conditions: ["down"] }), "j h", "an outage with calls comes before an idle one");
   model.traffic = new Map();
   assert.deepEqual([names(model), names(copy)], ["h j i c d e f g a b", "h j i f d e c g b a"]);
 });

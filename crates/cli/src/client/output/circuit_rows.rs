@@ -383,4 +383,24 @@ mod tests {
             ]
         );
     }
+
+    #[test]
+    fn an_outage_is_idle_only_without_made_or_rejected_calls() {
+        let down = v1::Circuit {
+            condition: v1::Condition::Down.into(),
+            ..Default::default()
+        };
+        let is_idle = |rejected_per_second| {
+            let traffic = v1::CircuitTraffic {
+                rejected_per_second,
+                ..Default::default()
+            };
+            let mut row = Row::new(&down);
+            row.traffic = Some(&traffic);
+            row.is_idle_outage()
+        };
+        assert_eq!([0.0, 2.0].map(is_idle), [true, false]);
+        assert!(Row::new(&down).is_idle_outage());
+        assert!(!Row::new(&overloaded()).is_idle_outage());
+    }
 }
