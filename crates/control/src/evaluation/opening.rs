@@ -8,8 +8,8 @@ use crate::Rule;
 use crate::evaluation::Evaluation;
 use crate::verdict::Verdict;
 
-/// With `adaptive`, a higher usual failure rate explains no run: most calls fail anyway, and a wrong
-/// stop ends with the next successes. An opening would reject good calls for a whole period.
+/// With `adaptive`, a higher usual failure rate explains no run: most calls fail anyway, and a
+/// wrong stop ends with the next successes. An opening would reject good calls for a whole period.
 const MAX_TRUSTED_FAILURE_RATE: f64 = 0.5;
 
 /// What ends the wait of a circuit whose run of failures has reached its limit.
