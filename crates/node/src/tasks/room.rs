@@ -26,7 +26,6 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
 /// The time between two looks for the log, and between two lines about the same problem.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(600);
-const PROBLEM_KIND: &str = "circuits_near_limit";
 
 /// Renews the offer while this node is the leader. Never ends.
 pub(crate) async fn offer_circuits(replica: Replica) {
@@ -84,17 +83,6 @@ fn is_full(machine: &Machine) -> bool {
     machine.circuit_count() >= machine.limits().max_circuits
 }
 
-/// Removes the counts and the service from a [`problem`], because they concern all scopes. Leaves
-/// other problems as they are.
-pub(crate) fn hide_details(problem: &mut v1::Problem) {
-    if problem.kind == PROBLEM_KIND {
-        problem.subject.clear();
-        problem.message =
-            "the cluster's table of circuits is nearly full; a token for all scopes shows the details"
-                .to_owned();
-    }
-}
-
 /// The warning about a table that is nearly full, with the service that has the most circuits.
 pub(crate) fn problem(machine: &Machine) -> Option<v1::Problem> {
     if !machine.is_nearly_full() {
@@ -115,7 +103,7 @@ pub(crate) fn problem(machine: &Machine) -> Option<v1::Problem> {
         (false, false) => "at the limit, new circuits can be refused",
     };
     Some(v1::Problem {
-        kind: PROBLEM_KIND.to_owned(),
+        kind: "circuits_near_limit".to_owned(),
         subject: largest.map_or_else(String::new, |(service, _)| service.to_string()),
         message: format!(
             "the cluster has {count} of at most {limit} circuits{whose}: {effect}. Use fewer names, or \

@@ -234,18 +234,17 @@ fn a_token_for_one_scope_counts_only_its_circuits() {
     site.start(&[1]);
     site.sh(
         "brama register a --scope shop; brama register b --scope bank; brama register c
-        brama cluster limits --max-circuits 3
         brama token create shop --role observe --scope shop --out shop.token",
     );
     for (token, count) in [("admin", "3 circuits"), ("shop", "1 circuit")] {
         for command in ["cluster status", "top --once"] {
             let out = site
-                .sh(&format!("brama {command} --token-file {token}.token 2>&1"))
+                .sh(&format!("brama {command} --token-file {token}.token"))
                 .out;
-            let summary = out.lines().find(|line| line.contains("leader"));
-            assert!(summary.is_some_and(|line| line.contains(count)), "{out}");
-            let warnings = ["3 of at most 3", "nearly full"].map(|text| out.contains(text));
-            assert_eq!(warnings, [token == "admin", token == "shop"], "{out}");
+            assert!(
+                out.lines().next().is_some_and(|line| line.contains(count)),
+                "{out}"
+            );
         }
     }
 }

@@ -15,7 +15,6 @@ use super::open;
 use crate::access;
 use crate::api::{Api, MAX_CATCH_UP};
 use crate::errors;
-use crate::tasks::room;
 
 /// How often this node looks whether it knows a change of the members.
 const MEMBERSHIP_POLL: Duration = Duration::from_millis(5);
@@ -28,7 +27,7 @@ impl Cluster for Api {
     ) -> Result<Response<v1::ClusterStatusResponse>, Status> {
         open(request)?;
         let mut status = self.node_status();
-        self.hide_other_scopes([&mut status]).await?;
+        status.circuits = self.circuits_of_caller().await?.unwrap_or(status.circuits);
         Ok(Response::new(status))
     }
 
@@ -120,21 +119,13 @@ impl Cluster for Api {
 }
 
 impl Api {
-    /// Removes from statuses what a token for some scopes must not learn about the others.
-    pub(super) async fn hide_other_scopes(
-        &self,
-        statuses: impl IntoIterator<Item = &mut v1::ClusterStatusResponse>,
-    ) -> Result<(), Status> {
+    /// The number of circuits that the caller may see, or `None` if it may see all.
+    pub(super) async fn circuits_of_caller(&self) -> Result<Option<u64>, Status> {
         let Some(rights) = access::limited_rights() else {
-            return Ok(());
+            return Ok(None);
         };
         let frozen = self.replica.read(brama_core::Machine::freeze);
-        let visible = super::read_frozen(frozen, move |machine| machine.circuits_in_scopes(&rights)).await?;
-        for status in statuses {
-            status.circuits = visible;
-            status.problems.iter_mut().for_each(room::hide_details);
-        }
-        Ok(())
+        super::read_frozen(frozen, move |machine| Some(machine.circuits_in_scopes(&rights))).await
     }
 
     /// What this node knows about itself and the cluster.

@@ -27,8 +27,11 @@ impl Nodes for Api {
         open(request)?;
         let members = self.replica.status().members;
         let mut nodes = join_all(members.into_iter().map(|member| self.ask(member))).await;
-        let statuses: Vec<_> = nodes.iter_mut().filter_map(|node| node.status.as_mut()).collect();
-        self.hide_other_scopes(statuses).await?;
+        if let Some(visible) = self.circuits_of_caller().await? {
+            for status in nodes.iter_mut().filter_map(|node| node.status.as_mut()) {
+                status.circuits = visible;
+            }
+        }
         let revision = self.replica.read(|machine| machine.revision());
         Ok(Response::new(v1::ListNodesResponse {
             header: self.header(revision),
