@@ -234,9 +234,14 @@ fn a_token_for_one_scope_counts_only_its_circuits() {
     site.start(&[1]);
     site.sh(
         "brama register a --scope shop; brama register b --scope bank; brama register c
+        brama cluster limits --max-circuits 3
         brama token create shop --role observe --scope shop --out shop.token",
     );
     for (token, count) in [("admin", "3 circuits"), ("shop", "1 circuit")] {
+        // The warning about a full table has the number of all circuits.
+        let status = site.sh(&format!("brama cluster status --token-file {token}.token 2>&1"));
+        let warns = status.out.contains("3 of at most 3");
+        assert_eq!(warns, token == "admin", "{}", status.out);
         for command in ["cluster status", "top --once"] {
             let out = site
                 .sh(&format!("brama {command} --token-file {token}.token"))
