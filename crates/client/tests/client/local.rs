@@ -183,6 +183,8 @@ async fn circuits_are_up_to_date_from_their_first_use() {
         let (mine, theirs) = (client.circuit(format!("c{n}")), admin.circuit(format!("c{n}")));
         mine.try_acquire().await.unwrap().success();
         assert_eq!(mine.known_state(), Some(StateName::Closed));
+        // A reply to this success could announce the opening before the stream, without details.
+        report_all(&client).await;
         theirs.open(Some(Expiry::Never), Some("by hand")).await.unwrap();
         wait_for_state(&mine, StateName::Open).await;
         let CallError::Rejected {
