@@ -95,7 +95,7 @@ fn no_import_runs_upwards() {
         for (index, layer) in layers.iter().enumerate().filter(|(_, layer)| **layer != TESTING) {
             for (file, code) in code_of(&source.join(layer)) {
                 let file = file.strip_prefix(&source).unwrap();
-                let depth = file.iter().filter(|part| *part != "mod.rs").count();
+                let depth = file.iter().count();
                 for item in imports(&code, depth) {
                     if layer_of(item).is_none_or(|used| used > index) {
                         wrong.push(format!("{name}/src/{} imports {item}", file.display()));
@@ -131,7 +131,7 @@ fn command_line() -> BTreeMap<PathBuf, String> {
     let source = crates().join("cli/src");
     let modules = code_of(&source).into_iter().map(|(file, code)| {
         let mut module = file.strip_prefix(&source).unwrap().with_extension("");
-        if module == Path::new("main") || module.ends_with("mod") {
+        if module == Path::new("main") {
             module.pop();
         }
         (module, code)

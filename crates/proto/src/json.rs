@@ -35,7 +35,7 @@ pub use self::write::Malformed;
 ///
 /// They are not options in the `.proto` files. Otherwise, every client that is generated from these
 /// files would need the package `google.api`.
-pub const HTTP_RULES: &str = include_str!("../../proto/brama/v1/http_rules.json");
+pub const HTTP_RULES: &str = include_str!("../proto/brama/v1/http_rules.json");
 
 /// The descriptors of `brama.v1`, with comments.
 pub static POOL: LazyLock<DescriptorPool> =

@@ -20,11 +20,11 @@ use brama_raft::{AdminError, Options, Origin, ProposeError, Replica, StartError,
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-#[path = "../../../../../tests/harness/src/ports.rs"]
+#[path = "../../../../tests/harness/src/ports.rs"]
 mod ports;
-#[path = "../../../../../tests/harness/src/size.rs"]
+#[path = "../../../../tests/harness/src/size.rs"]
 mod size;
-#[path = "../../../../../tests/harness/src/speed.rs"]
+#[path = "../../../../tests/harness/src/speed.rs"]
 mod speed;
 
 pub use ports::Port;

@@ -7,7 +7,7 @@ mod full;
 mod pinned;
 mod segments;
 #[allow(unreachable_pub, reason = "it is public in the harness")]
-#[path = "../../../../../../tests/harness/src/size.rs"]
+#[path = "../../../../../tests/harness/src/size.rs"]
 mod size;
 mod suite;
 
