@@ -1,4 +1,4 @@
-//! The interface of the controller (`brama-control`). The machine gives it an [`observation`] of
+//! The interface of the controller (`brama-controller`). The machine gives it an [`observation`] of
 //! each report, and applies each [`decision`] that the leader proposes.
 
 pub mod decision;

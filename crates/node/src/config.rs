@@ -34,7 +34,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use brama_control::Tuning;
+use brama_controller::Tuning;
 use brama_core::command::Bootstrap;
 use brama_core::limits::Limits;
 use brama_core::policy::{GlobalOptions, Policy};

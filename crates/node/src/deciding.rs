@@ -1,4 +1,4 @@
-//! Runs the [logic](brama_fleet) for the clients that decide locally: its ticks, the queue of its
+//! Runs the [logic](brama_sync) for the clients that decide locally: its ticks, the queue of its
 //! reports, and its streams.
 
 mod report_queue;
@@ -15,9 +15,9 @@ use tokio_util::sync::CancellationToken;
 use brama_core::command::reply::Admission;
 use brama_core::command::{PermitId, ReportBatch};
 use brama_core::{CircuitName, ClusterTime, Machine};
-use brama_fleet::{BatchOptions, FAST_TICK, FleetLogic, LocalState, MemoryFull, Reservation, TICK, Wanted};
 use brama_proto::v1;
 use brama_raft::Replica;
+use brama_sync::{BatchOptions, FAST_TICK, FleetLogic, LocalState, MemoryFull, Reservation, TICK, Wanted};
 
 use self::report_queue::{Answer, ReportQueue};
 use crate::tasks::controller::Control;

@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// These declare their modules in `lib.rs` from the lowest layer to the highest.
-const LAYERED: [&str; 6] = ["core", "control", "raft", "node", "client", "proxy"];
+const LAYERED: [&str; 6] = ["core", "controller", "raft", "node", "client", "proxy"];
 /// The client's fake cluster stands outside of the layers.
 const TESTING: &str = "testing";
 

@@ -3,7 +3,7 @@
 //! The nodes start as real ones do: they apply their log again, and the controller reads the
 //! observations of that while the state runs ahead of it.
 
-use brama_control::Controller;
+use brama_controller::Controller;
 use brama_core::circuit::StateName;
 use brama_core::command::CircuitId;
 use brama_core::limits::MAX_FIRE;

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use brama_control::{Explained, Rule};
+use brama_controller::{Explained, Rule};
 use brama_core::Machine;
 use brama_core::event::{Event, EventKind, EventSubkind};
 

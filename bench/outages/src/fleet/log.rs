@@ -4,13 +4,13 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use brama_control::{Controller, Explained};
+use brama_controller::{Controller, Explained};
 use brama_core::command::reply::Reply;
 use brama_core::command::{Bootstrap, Register};
 use brama_core::controller::decision::Decision;
 use brama_core::limits::MAX_FIRE;
 use brama_core::{Batch, ClusterTime, Command, Machine};
-use brama_fleet::LocalState;
+use brama_sync::LocalState;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 

@@ -9,10 +9,10 @@ use brama_core::Command;
 use brama_core::circuit::StateName;
 use brama_core::command::PermitId;
 use brama_core::command::reply::{Admission, Reply};
-use brama_fleet::{
+use brama_proto::v1;
+use brama_sync::{
     BatchOptions, FAST_TICK, FleetLogic, Group, LocalState, Queued, Stream, StreamOptions, TICK, Wanted,
 };
-use brama_proto::v1;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

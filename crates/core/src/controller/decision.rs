@@ -2,7 +2,7 @@
 //! [`Command::Decide`](crate::Command::Decide).
 //!
 //! The state machine computes what a user can predict from a policy. The controller, which is the
-//! crate `brama-control`, makes the judgements about a fleet. A decision carries values and no
+//! crate `brama-controller`, makes the judgements about a fleet. A decision carries values and no
 //! formula, so the controller can change without a feature level.
 //!
 //! For example, one client fails five times in a row while the others succeed. The circuit has met

@@ -1,6 +1,6 @@
 //! What the controller learns from applied entries.
 //!
-//! The *controller* (`brama-control`) judges which client of a fleet is sick, so it must know who
+//! The *controller* (`brama-controller`) judges which client of a fleet is sick, so it must know who
 //! has reported what. Events do not say that. So the machine also notes an *observation* for each
 //! report item and each other change of such a circuit. One says, for example: "client A has
 //! reported 3 failures, and the circuit is closed and waits for a decision".

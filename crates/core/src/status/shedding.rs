@@ -4,7 +4,7 @@
 //! An open circuit rejects all calls, which is too much for a dependency that is only overloaded.
 //! If the fleet wants 1,000 calls a second and the dependency can answer 400, a *limit* lets about
 //! 400 pass. If the dependency is down, a *stop* lets only a *trickle* of calls pass, which looks
-//! for the recovery. The controller (`brama-control`) chooses the numbers, and this module has the
+//! for the recovery. The controller (`brama-controller`) chooses the numbers, and this module has the
 //! types that show them.
 
 use std::sync::Arc;

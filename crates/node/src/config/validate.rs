@@ -40,7 +40,7 @@ pub(super) fn validate(raw: Raw, origins: &Origins<'_>) -> Result<Config, Config
     }
     let history = validator.history(&raw.history)?;
     Ok(Config {
-        tuning: brama_control::Tuning::default(),
+        tuning: brama_controller::Tuning::default(),
         clock: crate::system_clock::SystemClock::new(),
         is_private: false,
         backup: validator.backup(raw.backup, &history)?,

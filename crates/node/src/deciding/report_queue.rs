@@ -13,7 +13,7 @@ use brama_core::command::reply::Reply;
 use brama_raft::{Applied, ProposeError, Replica};
 
 use super::Signal;
-use brama_fleet::{Group, Priority, Queued, Report};
+use brama_sync::{Group, Priority, Queued, Report};
 
 /// The room for unanswered reports, in units. A report takes `1 + bytes / UNIT_BYTES` units.
 const CAPACITY: usize = 16 * 1024;
@@ -154,7 +154,7 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
-    use brama_fleet::BatchOptions;
+    use brama_sync::BatchOptions;
 
     fn queue() -> (ReportQueue, mpsc::Receiver<Queued<Caller>>) {
         let (sender, receiver) = mpsc::channel(CAPACITY);

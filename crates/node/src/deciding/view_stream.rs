@@ -9,7 +9,7 @@ use brama_core::CircuitName;
 use brama_proto::v1;
 
 use super::{Fleet, Signal};
-use brama_fleet::{MemoryFull, Reservation, Stream, StreamOptions, Wanted};
+use brama_sync::{MemoryFull, Reservation, Stream, StreamOptions, Wanted};
 
 /// The bytes after which a stream yields, so that its connection takes them. tonic would collect 32
 /// KiB, and keep a buffer of twice that size.

@@ -1,4 +1,4 @@
-//! Runs the [controller](brama_control) of this node.
+//! Runs the [controller](brama_controller) of this node.
 //!
 //! Every node feeds its controller, so that of a new leader is ready. The leader proposes the
 //! decisions beside its [timers](crate::tasks::timers).
@@ -12,8 +12,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-pub use brama_control::Tuning;
-use brama_control::{Controller, Explained};
+pub use brama_controller::Tuning;
+use brama_controller::{Controller, Explained};
 use brama_core::command::{CircuitId, Due, ReportBatch};
 use brama_core::controller::decision::Action;
 use brama_core::controller::memory::ClientId;

@@ -1,13 +1,13 @@
 //! Keeps room in the table of circuits for the services that have not filled it.
 //!
-//! The leader [chooses](brama_control::room) what a full table gives up. Every node warns of a
+//! The leader [chooses](brama_controller::room) what a full table gives up. Every node warns of a
 //! table that is nearly full.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use brama_control::room;
+use brama_controller::room;
 use brama_core::Machine;
 use brama_proto::v1;
 use brama_raft::Replica;

@@ -1,7 +1,7 @@
 //! The rules by which a circuit with many clients keeps one client's trouble from stopping all.
 //!
 //! Failures can mean that the dependency is down, or that one client is *sick*, for example because
-//! its network is broken. The *controller* (`brama-control`) judges that. It is the part of the
+//! its network is broken. The *controller* (`brama-controller`) judges that. It is the part of the
 //! cluster that watches the calls of each client. The state machine gives it the time to judge, and
 //! enforces its [decisions](super::decisions). This file has four mechanisms for that:
 //!

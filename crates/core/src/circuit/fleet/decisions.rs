@@ -1,6 +1,6 @@
 //! Applies the [decisions](crate::controller::decision) of the controller to a circuit.
 //!
-//! The *controller* (`brama-control`) is the part of the cluster that watches the calls of each
+//! The *controller* (`brama-controller`) is the part of the cluster that watches the calls of each
 //! client. It decides which client to suspend, whether the circuit opens, and how many calls an
 //! adaptive circuit admits. Each decision goes into the Raft log as an [`Action`], and every node
 //! applies it here.

@@ -5,7 +5,7 @@
 //! overloaded dependency can answer. In a *stop*, the dependency is down or refuses all calls, and
 //! only a *trickle* passes to look for the recovery.
 //!
-//! The *controller* (`brama-control`) is the part of the cluster that watches the calls of each
+//! The *controller* (`brama-controller`) is the part of the cluster that watches the calls of each
 //! client. It decides how many calls pass, and the state machine stores that decision as a
 //! [`Shed`]. Each decision has a *lease*: it ends after a given time unless the controller renews
 //! it. So calls are not rejected for ever if the controller fails.

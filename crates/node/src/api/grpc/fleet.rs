@@ -29,7 +29,7 @@ use crate::access::Origin;
 use crate::api::warnings::session_id;
 use crate::api::{Api, MAX_CATCH_UP, unexpected};
 use crate::{access, errors};
-use brama_fleet::{BatchOptions, MemoryFull, StreamOptions, Wanted};
+use brama_sync::{BatchOptions, MemoryFull, StreamOptions, Wanted};
 
 const MAX_PERMITS: usize = 16;
 const DEFAULT_HEARTBEAT_MS: u32 = 1000;

@@ -14,7 +14,7 @@ use super::fleet::Circuits;
 use super::read_frozen;
 use crate::api::Api;
 use crate::errors;
-use brama_fleet::Wanted;
+use brama_sync::Wanted;
 
 /// More policies are compared on a thread for blocking work.
 const MAX_INLINE_NOTES: usize = 16;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use brama_control::Rule;
+use brama_controller::Rule;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 

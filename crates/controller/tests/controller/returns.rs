@@ -1,6 +1,6 @@
 //! The return of one suspended client ends the pauses of those that were suspended with it.
 
-use brama_control::Rule;
+use brama_controller::Rule;
 use brama_core::policy::Policy;
 
 use crate::fleet::Fleet;

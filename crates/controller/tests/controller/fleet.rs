@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-use brama_control::{Controller, Reason};
+use brama_controller::{Controller, Reason};
 use brama_core::circuit::StateName;
 use brama_core::command::query::CircuitStatus;
 use brama_core::command::reply::Reply;

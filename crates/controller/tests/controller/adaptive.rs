@@ -1,6 +1,6 @@
 //! The phases of an adaptive circuit. `bench/outages` tests the limits that it finds.
 
-use brama_control::{Controller, Rule};
+use brama_controller::{Controller, Rule};
 use brama_core::circuit::StateName;
 use brama_core::event::incident::Trigger;
 use brama_core::policy::{ClassRule, Policy};

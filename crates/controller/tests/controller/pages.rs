@@ -1,6 +1,6 @@
 //! A pause, a restart, a snapshot or a new leader changes no page.
 
-use brama_control::Controller;
+use brama_controller::Controller;
 use brama_core::event::incident::Ending;
 use brama_core::policy::Policy;
 

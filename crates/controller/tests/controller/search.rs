@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use brama_control::Rule;
+use brama_controller::Rule;
 use brama_core::Summary;
 use brama_core::policy::Policy;
 use brama_core::report::Outcome;

@@ -1,6 +1,6 @@
 //! What a full table gives up, and what it keeps.
 
-use brama_control::room::next_offer;
+use brama_controller::room::next_offer;
 use brama_core::command::offer::Offer;
 use brama_core::command::reply::{Answer, Refusal};
 use brama_core::command::{

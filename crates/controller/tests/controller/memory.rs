@@ -1,6 +1,6 @@
 //! The memory of the controller is bounded, and can be lost.
 
-use brama_control::{Controller, Tuning};
+use brama_controller::{Controller, Tuning};
 use brama_core::circuit::StateName;
 use brama_core::controller::decision::{Action, MAX_CLIENTS};
 use brama_core::limits::{MAX_REASON_BYTES, SESSION_IDLE_MS};
