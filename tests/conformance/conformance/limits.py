@@ -19,7 +19,7 @@ _SHARE, _RAMP_MS, _REASON = 1e-9, 10**12, "limited"
 _HAS_QUORUM, _VIEWS = 2, 4
 _ADMIT, _RAMP, _REPORT, _SHEDDING, _LIMIT, _REJECTION = 4, 10, 15, 20, 21, 22
 _LOAD = 12
-_ADVICE = {"down": 1, "retry_after_ms": 2, "spacing_ms": 4, "max_backlog_ms": 5}
+_RETRY = {"down": 1, "retry_after_ms": 2, "spacing_ms": 4, "max_backlog_ms": 5}
 _VARINT, _DOUBLE, _BYTES = 0, 1, 2
 
 
@@ -95,8 +95,8 @@ def _limited_view(view: bytes, limit: Json) -> bytes:
     shedding = _doubles(share) + _field(2, _BYTES, b"overload") + _field(3, _BYTES, _REASON.encode())
     view += _field(_SHEDDING, _BYTES, shedding)
     if rejection := limit.get("rejection"):
-        advice = b"".join(_field(n, _VARINT, _varint(rejection.get(name, 0))) for name, n in _ADVICE.items())
-        view += _field(_REJECTION, _BYTES, advice + _field(3, _BYTES, rejection["reason"].encode()))
+        fields = b"".join(_field(n, _VARINT, _varint(rejection.get(name, 0))) for name, n in _RETRY.items())
+        view += _field(_REJECTION, _BYTES, fields + _field(3, _BYTES, rejection["reason"].encode()))
     numbers = _doubles(limit["running"], limit["rate"], limit["share"])
     numbers += _field(4, _VARINT, _varint(limit["max_call_ms"]))
     return view if "only_shedding" in limit else view + _field(_LIMIT, _BYTES, numbers)
