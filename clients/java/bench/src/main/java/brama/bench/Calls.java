@@ -49,9 +49,9 @@ public class Calls {
             .endpoints(endpoint)
             .timeout(Duration.ofMinutes(1))
             .build();
-    Policy patient = Policy.empty().maxAttempts(Policy.OFF - 1);
+    Policy neverOpens = Policy.empty().maxAttempts(Policy.OFF - 1);
     consecutive =
-        client.circuitBuilder("consecutive").scope(run.getBenchmark()).policy(patient).build();
+        client.circuitBuilder("consecutive").scope(run.getBenchmark()).policy(neverOpens).build();
     // The default rules of Resilience4j.
     Policy policy =
         Policy.empty()

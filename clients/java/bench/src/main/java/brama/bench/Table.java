@@ -101,12 +101,12 @@ public final class Table {
       throws Exception {
     long began = processorNanoseconds();
     long made = 0;
-    // A reading of the processor time is slow, so it comes only after 10 ms of calls.
+    // A reading of the CPU time is slow, so it comes only after 10 ms of calls.
     while (processorNanoseconds() - began < seconds * 1e9) {
       for (long from = System.nanoTime(); System.nanoTime() - from < 10_000_000; made += BATCH) {
         for (int number = 0; number < BATCH; number++) {
           if (!outcomeOf(calls.get(number % calls.size())).equals(expected)) {
-            throw new IllegalStateException("a call was no " + expected);
+            throw new IllegalStateException("a call did not end as " + expected);
           }
         }
       }

@@ -30,7 +30,7 @@ public non-sealed interface Call extends Admission, AutoCloseable {
 
   /**
    * Ends the call as a failure, with the reason and the class of {@code error}. Unlike {@link
-   * #endWith}, it also counts a wrong request, such as a 404, unless the policy is adaptive.
+   * #endWith}, it also counts a client error, such as a 404, unless the policy is adaptive.
    */
   Outcome fail(Throwable error);
 

@@ -82,14 +82,14 @@ final class ClusterTest {
   }
 
   /** A busy machine must not make the client decide offline. */
-  private static ClientBuilder patient() {
-    Duration patience = Duration.ofSeconds(60);
+  private static ClientBuilder withLongTimeouts() {
+    Duration timeout = Duration.ofSeconds(60);
     return BramaClient.builder()
         .variables(Map.of())
         .endpoints(endpoint)
-        .timeout(patience)
-        .acquireTimeout(patience)
-        .unreachableAfter(patience);
+        .timeout(timeout)
+        .acquireTimeout(timeout)
+        .unreachableAfter(timeout);
   }
 
   private static Circuit halfOpen(Circuit circuit) throws InterruptedException {
@@ -99,7 +99,7 @@ final class ClusterTest {
   }
 
   private static BramaClient waitingFor(ServerSocket silent) {
-    return patient()
+    return withLongTimeouts()
         .endpoints("127.0.0.1:" + silent.getLocalPort())
         .acquireTimeout(HOUR)
         .unreachableAfter(HOUR)
@@ -150,7 +150,7 @@ final class ClusterTest {
     String output = new String(program.getInputStream().readAllBytes(), UTF_8);
     assertEquals(0, program.waitFor(), output);
     assertTrue(output.contains("charged"), output);
-    try (BramaClient client = patient().build()) {
+    try (BramaClient client = withLongTimeouts().build()) {
       assertEquals(2, client.circuit("payments").status().join().successes());
     }
   }
@@ -160,7 +160,9 @@ final class ClusterTest {
     var seen = new ConcurrentHashMap<Outcome, Long>();
     ExecutorService threads = Executors.newFixedThreadPool(8);
     try (BramaClient client =
-        patient().onCall((name, outcome, time) -> seen.merge(outcome, 1L, Long::sum)).build()) {
+        withLongTimeouts()
+            .onCall((name, outcome, time) -> seen.merge(outcome, 1L, Long::sum))
+            .build()) {
       Policy policy =
           Policy.empty().maxAttempts(1000).expiry(Duration.ofMillis(20)).slowCallDuration(HOUR);
       Circuit circuit = client.circuitBuilder("threads").policy(policy).build();
@@ -196,7 +198,7 @@ final class ClusterTest {
 
   @Test
   void callsThatCannotWaitGetTheirProbe() throws Exception {
-    try (Client client = NoStalls.build(patient())) {
+    try (Client client = NoStalls.build(withLongTimeouts())) {
       Policy policy = Policy.empty().probeTimeout(HOUR);
       Circuit circuit = halfOpen(client.circuitBuilder("loop").policy(policy).build());
       // On a busy machine, a permit can wait long for its call.
@@ -217,8 +219,8 @@ final class ClusterTest {
   }
 
   @Test
-  void oldWrongRequestsCountAsSuch() throws Exception {
-    try (Client client = NoStalls.build(patient())) {
+  void oldClientErrorsCountAsSuch() throws Exception {
+    try (Client client = NoStalls.build(withLongTimeouts())) {
       Circuit circuit =
           client.circuitBuilder("old outcomes").policy(Policy.empty().adaptive(true)).build();
       circuit.register().join();
@@ -244,7 +246,7 @@ final class ClusterTest {
 
   @Test
   void parallelCallsGetTheirPermitsOrWaitForTheProbe() throws Exception {
-    try (BramaClient client = patient().build()) {
+    try (BramaClient client = withLongTimeouts().build()) {
       Policy three = Policy.empty().halfOpenMaxProbes(3).halfOpenSuccesses(3);
       Circuit circuit = halfOpen(client.circuitBuilder("parallel").policy(three).build());
       for (var admission : Stream.generate(circuit::admitAsync).limit(3).toList()) {
@@ -257,7 +259,7 @@ final class ClusterTest {
 
   @Test
   void aViewBeforeTheFirstHandleRegistersNothing() throws Exception {
-    try (BramaClient client = patient().build()) {
+    try (BramaClient client = withLongTimeouts().build()) {
       // The first step of `build`, after which its thread can stand still.
       Gate gate = ((Client) client).runtime.gates.use(new CircuitName("", "early")).gate();
       Waiting.until(() -> gate.view.json.has("admit"));
@@ -275,7 +277,7 @@ final class ClusterTest {
 
   @Test
   void aReleasedCircuitIsForgottenAfterItsReport() throws Exception {
-    try (BramaClient client = patient().build()) {
+    try (BramaClient client = withLongTimeouts().build()) {
       client.circuit("released").run(() -> {});
       client.circuit("released").release();
       Waiting.until(
@@ -289,7 +291,7 @@ final class ClusterTest {
 
   @Test
   void aBurstOfNamesLosesNoOutcome() {
-    try (BramaClient client = patient().reportInterval(HOUR).build()) {
+    try (BramaClient client = withLongTimeouts().reportInterval(HOUR).build()) {
       var gates = ((Client) client).runtime.gates;
       client.circuit("first of a burst").run(() -> {});
       for (int name = 0; name < 5100; name++) {
@@ -320,7 +322,7 @@ final class ClusterTest {
     logger.setFilter(
         line -> !(line.getMessage().contains("level 7") && warning.complete(line.getMessage())));
     String old = "127.0.0.1:" + node.getAddress().getPort();
-    try (BramaClient client = patient().endpoints(old).stream(false).build()) {
+    try (BramaClient client = withLongTimeouts().endpoints(old).stream(false).build()) {
       client.circuit("old");
       assertTrue(warning.get().contains("`brama cluster upgrade`"));
     } finally {
@@ -331,7 +333,7 @@ final class ClusterTest {
 
   @Test
   void aPastCallCountsForTheStateInWhichItBegan() throws Exception {
-    try (BramaClient client = patient().build()) {
+    try (BramaClient client = withLongTimeouts().build()) {
       Policy policy =
           Policy.empty().maxAttempts(1).slowCallDuration(HOUR).window(HOUR).minimumCalls(100);
       Circuit circuit = client.circuitBuilder("past").policy(policy).build();
@@ -354,7 +356,7 @@ final class ClusterTest {
     for (int i = 0; i < ForkJoinPool.getCommonPoolParallelism(); i++) {
       ForkJoinPool.commonPool().execute(release::acquireUninterruptibly);
     }
-    try (BramaClient client = patient().build()) {
+    try (BramaClient client = withLongTimeouts().build()) {
       Circuit circuit =
           client.circuitBuilder("listener").policy(Policy.empty().maxAttempts(1)).build();
       var states = new CopyOnWriteArrayList<State>();
@@ -384,8 +386,8 @@ final class ClusterTest {
         line -> !(line.getMessage().contains("warned is in") && lines.add(line.getMessage())));
     Function<Mode, Long> warnings =
         mode -> lines.stream().filter(line -> line.contains(mode.name())).count();
-    try (BramaClient operator = patient().build();
-        BramaClient service = patient().build()) {
+    try (BramaClient operator = withLongTimeouts().build();
+        BramaClient service = withLongTimeouts().build()) {
       Circuit commanded = operator.circuit("warned");
       commanded.setMode(Mode.FORCED_OPEN, null, null).join();
       Circuit circuit = service.circuit("warned");
@@ -409,7 +411,7 @@ final class ClusterTest {
     Set<Thread> before = Thread.getAllStackTraces().keySet();
     context.set("a request");
     BramaClient client =
-        patient().onConnectivity(online -> inherited.complete(context.get())).build();
+        withLongTimeouts().onConnectivity(online -> inherited.complete(context.get())).build();
     assertNull(inherited.get());
     Circuit circuit = client.circuit("closing");
     circuit.run(() -> {});
@@ -423,7 +425,7 @@ final class ClusterTest {
                     thread -> thread.getName().startsWith("brama-") && !before.contains(thread)));
     circuit.run(() -> {});
     assertEquals(1, client.health().dropped());
-    try (BramaClient other = patient().build()) {
+    try (BramaClient other = withLongTimeouts().build()) {
       assertEquals(1, other.circuit("closing").status().join().successes());
     }
   }
@@ -468,7 +470,7 @@ final class ClusterTest {
     ExecutorService threads = Executors.newVirtualThreadPerTaskExecutor();
     try (var silent = new ServerSocket(0, 50, InetAddress.getLoopbackAddress());
         var socket = new Socket(silent.getInetAddress(), silent.getLocalPort());
-        BramaClient client = patient().build()) {
+        BramaClient client = withLongTimeouts().build()) {
       Circuit circuit = client.circuit("virtual");
       threads.invokeAll(Collections.<Callable<Integer>>nCopies(5000, () -> circuit.call(() -> 1)));
       assertEquals(5000, circuit.status().join().successes());
@@ -487,7 +489,7 @@ final class ClusterTest {
     logger.setFilter(
         line ->
             !(line.getMessage().contains("declared first") && warning.complete(line.getMessage())));
-    try (BramaClient client = patient().followDeployment(true).build()) {
+    try (BramaClient client = withLongTimeouts().followDeployment(true).build()) {
       for (int attempts : List.of(3, 7)) {
         client
             .circuitBuilder("twice")
@@ -507,14 +509,15 @@ final class ClusterTest {
     var init = new ProcessBuilder(System.getenv("BRAMA_BIN"), "init", folder.toString());
     assertEquals(0, init.start().waitFor());
     ClientBuilder node =
-        patient().certificate(folder.resolve("node1.crt"), folder.resolve("node1.key"));
+        withLongTimeouts().certificate(folder.resolve("node1.crt"), folder.resolve("node1.key"));
     var server = HttpsServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
     server.setHttpsConfigurator(
         new HttpsConfigurator(new Tls(node.ca(folder.resolve("ca.crt")).settings()).context()));
     server.start();
     SSLContext slow = SSLContext.getInstance("TLS");
     slow.init(null, new TrustManager[] {new SlowTrust()}, null);
-    ClientBuilder options = patient().endpoints("127.0.0.1:" + server.getAddress().getPort());
+    ClientBuilder options =
+        withLongTimeouts().endpoints("127.0.0.1:" + server.getAddress().getPort());
     var unstarted = options.sslContext(slow).assemble();
     var connection =
         new Connection(unstarted.runtime.network, unstarted.runtime.network.nodes.home);
@@ -539,7 +542,7 @@ final class ClusterTest {
         });
     node.start();
     String refusing = "127.0.0.1:" + node.getAddress().getPort();
-    try (BramaClient client = patient().endpoints(refusing).timeout(HOUR).build()) {
+    try (BramaClient client = withLongTimeouts().endpoints(refusing).timeout(HOUR).build()) {
       var error = assertThrows(ExecutionException.class, client.circuit("a").register()::get);
       assertEquals(401, assertInstanceOf(ClusterException.class, error.getCause()).status());
     } finally {
@@ -566,7 +569,7 @@ final class ClusterTest {
 
   @Test
   void anAdaptiveOutageIsDown() throws Exception {
-    try (BramaClient client = patient().build()) {
+    try (BramaClient client = withLongTimeouts().build()) {
       Circuit circuit = client.circuitBuilder("dead").policy(Policy.empty().adaptive(true)).build();
       circuit.register().join();
       IntStream.range(0, 300).forEach(call -> circuit.run(() -> {}));
@@ -597,7 +600,7 @@ final class ClusterTest {
 
   @Test
   void aSubscriptionTakesAThousandCircuits() throws Exception {
-    try (BramaClient client = patient().build()) {
+    try (BramaClient client = withLongTimeouts().build()) {
       var names =
           IntStream.range(0, 1000)
               .mapToObj(i -> new CircuitName("many", "c" + i))
@@ -652,7 +655,7 @@ final class ClusterTest {
     options.remove("background_services"); // Operators set it.
     assertEquals(options, policy.json().map().keySet());
     assertEquals(get("/openapi.json").object("info").text("version"), Cluster.VERSION);
-    try (BramaClient client = patient().build()) {
+    try (BramaClient client = withLongTimeouts().build()) {
       assertTrue(
           client
               .circuitBuilder("options")

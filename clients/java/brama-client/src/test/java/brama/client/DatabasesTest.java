@@ -122,7 +122,7 @@ final class DatabasesTest {
   }
 
   @Test
-  void aWrongRequestHasNoValueInItsReason() {
+  void aClientErrorHasNoValueInItsReason() {
     assertEquals("SQLException: error 1062", reasonOf(DUPLICATE));
     assertEquals("Exception: error 1062", reasonOf(new Exception(DUPLICATE)));
     var group = new Exception("ann", new CompositeException(new CompositeException(DUPLICATE)));

@@ -229,7 +229,7 @@ final class FactsTest {
   }
 
   @Test
-  void aChainBeyondTheLimitIsNoWrongRequest() {
+  void aChainBeyondTheLimitDoesNotCountAsAClientError() {
     Throwable error = new ConnectException();
     for (int i = 0; i < Throwables.MAX_CAUSES; i++) {
       error = new Refusal(404, error);

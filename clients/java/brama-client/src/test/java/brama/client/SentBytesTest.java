@@ -84,13 +84,13 @@ final class SentBytesTest {
   }
 
   private BramaClient client(Map<String, String> variables) {
-    Duration patience = Duration.ofSeconds(60);
+    Duration timeout = Duration.ofSeconds(60);
     return BramaClient.builder()
         .variables(variables)
         .endpoints("127.0.0.1:" + proxy.getLocalPort())
-        .timeout(patience)
-        .acquireTimeout(patience)
-        .unreachableAfter(patience)
+        .timeout(timeout)
+        .acquireTimeout(timeout)
+        .unreachableAfter(timeout)
         .build();
   }
 

@@ -32,9 +32,9 @@ final class SettingsTest {
   }
 
   @Test
-  void invalidSettingsAreRefusedWithAdvice(@TempDir Path folder) throws IOException {
+  void invalidSettingsAreRefusedWithAHint(@TempDir Path folder) throws IOException {
     Path text = Files.writeString(folder.resolve("text"), "no PEM\nat all");
-    Map<List<String>, String> advice =
+    Map<List<String>, String> hints =
         Map.of(
             List.of("ENDPOINTS="), "BRAMA_STANDALONE",
             List.of("ENDPOINTS=node"), "host:port",
@@ -46,7 +46,7 @@ final class SettingsTest {
             List.of("TOKEN_FILE=" + folder.resolve("none")), "none",
             List.of("CA=" + text), text.toString(),
             List.of("ENDPOINTS=https://localhost", "CERT=" + text), "pkcs8");
-    advice.forEach(
+    hints.forEach(
         (variables, part) -> {
           var error =
               assertThrows(

@@ -117,7 +117,7 @@ final class SiblingsTest {
   }
 
   @Test
-  void aProbeThatHasWaitedBlamesNothing() {
+  void aRejectionIsNotTheCancellationCauseOfAProbeThatHasWaited() {
     for (boolean hasWaited : new boolean[] {true, false}) {
       var siblings = new Siblings().onProbe(1, hasWaited);
       siblings.onRejected(0);
@@ -137,15 +137,15 @@ final class SiblingsTest {
   }
 
   @Test
-  void theAdviceGrowsBesideAProbeWhileCallersReturn() {
+  void theRetryDelayGrowsBesideAProbeWhileCallersReturn() {
     suspend(1);
     decide(caller(0), 0);
-    int[][] secondsAndAdvice = {
+    int[][] secondsAndDelay = {
       {0, 500}, {1, 2500}, {12, 500}, {13, 2500}, {16, 8500}, {24, 20_000}
     };
-    for (int[] step : secondsAndAdvice) {
-      long advice = ((Rejection) decide(caller(step[0]), step[0])).retryAfter().toMillis();
-      assertTrue(advice >= step[1] && advice <= step[1] * 3 / 2, advice + " ms at " + step[0]);
+    for (int[] step : secondsAndDelay) {
+      long delay = ((Rejection) decide(caller(step[0]), step[0])).retryAfter().toMillis();
+      assertTrue(delay >= step[1] && delay <= step[1] * 3 / 2, delay + " ms at " + step[0]);
     }
   }
 

@@ -155,7 +155,7 @@ final class Probes {
     return Decision.REJECTED;
   }
 
-  /** Notes a cancellation, and returns whether the rejection of a sibling is blamed for it. */
+  /** Notes a cancellation, and returns whether the rejection of a sibling has caused it. */
   synchronized boolean onCancelled(Call call) {
     Probe probe = find(call);
     return probe != null

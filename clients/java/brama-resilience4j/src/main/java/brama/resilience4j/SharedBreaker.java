@@ -208,7 +208,8 @@ final class SharedBreaker implements CircuitBreaker {
     try {
       work =
           requireNonNull(
-              decision.run(supplier::get), "the supplier has returned no CompletionStage");
+              decision.run(supplier::get),
+              "the supplier returned null instead of a CompletionStage");
     } catch (Throwable error) {
       work = CompletableFuture.failedFuture(error);
     }

@@ -536,7 +536,7 @@ class AdapterTest {
   }
 
   private static <T> T onEventLoop(Callable<T> work) {
-    return Mono.fromCallable(work).subscribeOn(Schedulers.single()).block(Cluster.PATIENCE);
+    return Mono.fromCallable(work).subscribeOn(Schedulers.single()).block(Cluster.WAIT_TIMEOUT);
   }
 
   private static String charge(int amount) {

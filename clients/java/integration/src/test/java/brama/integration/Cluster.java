@@ -16,7 +16,7 @@ import java.util.concurrent.Callable;
 /** The cluster that all tests share. Each test has circuits of its own. */
 final class Cluster {
   /** How long a test waits for a condition. It is shorter than the timeouts of the clients. */
-  static final Duration PATIENCE = Duration.ofMinutes(2);
+  static final Duration WAIT_TIMEOUT = Duration.ofMinutes(2);
 
   static final int PORT = LocalNode.start();
   static final String ENDPOINT = "127.0.0.1:" + PORT;
@@ -27,7 +27,7 @@ final class Cluster {
 
   /** Returns a builder for a client that a slow machine does not make decide alone. */
   static ClientBuilder client(String endpoint) {
-    Duration longer = PATIENCE.multipliedBy(2);
+    Duration longer = WAIT_TIMEOUT.multipliedBy(2);
     return BramaClient.builder()
         .variables(Map.of())
         .endpoints(endpoint)
@@ -43,7 +43,7 @@ final class Cluster {
   }
 
   static Status status(String scope, String name) throws Exception {
-    return circuit(scope, name).status().get(PATIENCE.toSeconds(), SECONDS);
+    return circuit(scope, name).status().get(WAIT_TIMEOUT.toSeconds(), SECONDS);
   }
 
   /** Returns the JSON of the policy that holds for a circuit, without white space. */
@@ -53,7 +53,7 @@ final class Cluster {
   }
 
   static void await(Object expected, Callable<?> actual) throws Exception {
-    long deadline = System.nanoTime() + PATIENCE.toNanos();
+    long deadline = System.nanoTime() + WAIT_TIMEOUT.toNanos();
     Object last = actual.call();
     while (!Objects.equals(expected, last) && System.nanoTime() - deadline < 0) {
       Thread.sleep(20);

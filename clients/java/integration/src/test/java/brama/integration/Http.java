@@ -40,6 +40,6 @@ final class Http {
 
   private static HttpRequest.Builder request(int port, String path) {
     return HttpRequest.newBuilder(URI.create("http://127.0.0.1:" + port + path))
-        .timeout(Cluster.PATIENCE);
+        .timeout(Cluster.WAIT_TIMEOUT);
   }
 }

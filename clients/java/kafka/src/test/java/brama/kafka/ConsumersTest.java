@@ -55,7 +55,7 @@ class ConsumersTest {
   /** Further properties of the usual listener. */
   private List<String> settings = List.of();
 
-  /** No cell begins while another one starts its applications, which takes processor time. */
+  /** No cell begins while another one starts its applications, which takes CPU time. */
   private final Phaser started = new Phaser(1);
 
   @BeforeAll

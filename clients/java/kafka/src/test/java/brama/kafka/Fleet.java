@@ -26,7 +26,7 @@ final class Fleet implements AutoCloseable {
   static final int REPLICAS = 3;
 
   /** How long a test waits for a condition. It exceeds the delays of the recipe. */
-  private static final Duration PATIENCE = Duration.ofMinutes(8);
+  private static final Duration WAIT_TIMEOUT = Duration.ofMinutes(8);
 
   private static final int NODE = LocalNode.start();
   private static final long ORDER_INTERVAL = Duration.ofSeconds(1).toNanos() / 6;
@@ -131,7 +131,7 @@ final class Fleet implements AutoCloseable {
   }
 
   void await(String what, Callable<Boolean> condition) throws Exception {
-    long deadline = System.nanoTime() + PATIENCE.toNanos();
+    long deadline = System.nanoTime() + WAIT_TIMEOUT.toNanos();
     while (!condition.call()) {
       assertTrue(System.nanoTime() - deadline < 0, name + " waits in vain until " + what);
       Thread.sleep(250);

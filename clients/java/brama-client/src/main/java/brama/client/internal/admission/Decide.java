@@ -66,7 +66,7 @@ public final class Decide {
     // 5. Open.
     if (view.admit == Admit.NONE) {
       // The open period can be over before the half-open view arrives.
-      long retryAt = now < view.retryAt ? view.retryAt : gate.advice.retryAt(now);
+      long retryAt = now < view.retryAt ? view.retryAt : gate.retryDelay.retryAt(now);
       return reject(gate, caller, view.state, view.reason, retryAt, now);
     }
 
@@ -121,8 +121,8 @@ public final class Decide {
   private static long awaitView(Gate gate, ViewSource feed, Caller caller, long now) {
     long freshAt = feed.need(now);
     boolean missing = gate.view.isMissing();
-    if ((gate.isOffline(now) && !gate.heard.isAwaited(now))
-        || gate.heard.endsWaits(now)
+    if ((gate.isOffline(now) && !gate.lastKnownMode.isAwaited(now))
+        || gate.lastKnownMode.endsWaits(now)
         || (!missing && freshAt == 0)) {
       return 0;
     }
@@ -139,7 +139,7 @@ public final class Decide {
       feed.searchNodes(Math.min(until - caller.askedAt, wait));
     }
     if (now >= until) {
-      gate.heard.onWaitInVain();
+      gate.lastKnownMode.onWaitInVain();
       gate.chooseBreaker(now);
     }
     return until;
@@ -205,7 +205,7 @@ public final class Decide {
         caller,
         State.HALF_OPEN,
         reason,
-        Math.max(pausedUntil, gate.advice.retryAt(now)),
+        Math.max(pausedUntil, gate.retryDelay.retryAt(now)),
         now);
   }
 
@@ -296,12 +296,12 @@ public final class Decide {
     gate.context.rejections.note(gate.rejections, caller.cause, caller.explanation, now);
     gate.recorder.countRejection();
     gate.readiness.onRejected(retryAt, now);
-    // The own breaker learns only of the calls that were rejected because of failures.
+    // The shadow breaker learns only of the calls that were rejected because of failures.
     if (caller.cause != RejectionKind.FORCED
         && caller.cause != RejectionKind.RAMP
         && caller.cause != RejectionKind.UNANSWERED
         && caller.cause != RejectionKind.SHEDDING) {
-      gate.own.add(1, false, gate.view.offline, now);
+      gate.shadow.add(1, false, gate.view.offline, now);
     }
     return new Rejection(gate.name, state, reason, Clock.timeUntil(retryAt, now));
   }

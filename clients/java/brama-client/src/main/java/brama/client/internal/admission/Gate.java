@@ -7,8 +7,8 @@ import brama.client.Mode;
 import brama.client.Outcome;
 import brama.client.Snapshot;
 import brama.client.State;
-import brama.client.internal.admission.rejection.Advice;
 import brama.client.internal.admission.rejection.Backlog;
+import brama.client.internal.admission.rejection.RetryDelay;
 import brama.client.internal.admission.view.Origin;
 import brama.client.internal.admission.view.View;
 import brama.client.internal.admission.view.View.Admit;
@@ -43,9 +43,9 @@ public final class Gate extends GateState {
   public final Recorder recorder = new Recorder(this, lane, load, probes, offlineCalls);
   public final Permits permits = new Permits(this, recorder, offlineCalls);
   public final Registration registration = new Registration(this, this::setView);
-  public final HeardMode heard = new HeardMode(this, this::setView);
-  public final Readiness readiness = new Readiness(this, lane, probes, registration, heard);
-  final Advice advice = new Advice();
+  public final LastKnownMode lastKnownMode = new LastKnownMode(this, this::setView);
+  public final Readiness readiness = new Readiness(this, lane, probes, registration, lastKnownMode);
+  final RetryDelay retryDelay = new RetryDelay();
   final Backlog backlog = new Backlog();
 
   /** The program's listeners. Each gets the circuit's description before and after a change. */
@@ -132,8 +132,8 @@ public final class Gate extends GateState {
   }
 
   public void onNoQuorum() {
-    if (!heard.isFinal()) {
-      change(heard::onNoQuorum);
+    if (!lastKnownMode.isFinal()) {
+      change(lastKnownMode::onNoQuorum);
     }
   }
 
@@ -175,7 +175,7 @@ public final class Gate extends GateState {
       revision = message.integer("revision", 0);
       tag = message.text("tag", "");
       setView(message, now);
-      heard.onView();
+      lastKnownMode.onView();
       // The arrival of a view does not show that requests for permits get answers.
       if (now < unansweredAt) {
         offlineCalls.onOnline();
@@ -189,7 +189,7 @@ public final class Gate extends GateState {
           breaker = new OfflineBreaker();
         }
         suspended = true;
-        own.open(view.offline, now);
+        shadow.open(view.offline, now);
         breaker.inherit(
             suspension.text("reason"), now + Clock.millis(suspension, "remaining_ms", NEVER));
       }
@@ -216,10 +216,10 @@ public final class Gate extends GateState {
           next.admit == Admit.ASK ? now + Clock.between(0, 1, context.pace.extraTime) : 0;
     }
     if (isNew && next.admit == Admit.ALL) {
-      own.close();
+      shadow.close();
     }
     if (isNew && next.admit != Admit.ASK) {
-      advice.reset();
+      retryDelay.reset();
     }
     if (isNew) {
       // Calls of the old generation must not count for a failure rate in the new one.
@@ -271,14 +271,14 @@ public final class Gate extends GateState {
     lastSuspension = 0;
     // The waiting outcomes count only in the new cluster's statistics, and change no state.
     recorder.outcomes.expire(NEVER);
-    heard.forget();
+    lastKnownMode.forget();
     offlineCalls.forget();
     registration.onNewCluster();
   }
 
   /** Creates the offline breaker if the view cannot decide, and removes it if the view can. */
   void chooseBreaker(long now) {
-    heard.obey(now);
+    lastKnownMode.obey(now);
     boolean local =
         lacksCluster(now)
             || suspended
@@ -291,7 +291,7 @@ public final class Gate extends GateState {
       breaker = new OfflineBreaker();
       // It begins open after a hold, and else in the state of the last view.
       if (hold != null) {
-        breaker.inherit(hold.reason, own.retryAt(view.offline, Math.min(now, hold.until)));
+        breaker.inherit(hold.reason, shadow.retryAt(view.offline, Math.min(now, hold.until)));
       } else if ((view.admit == Admit.NONE || view.admit == Admit.ASK) && view.modeUntil == 0) {
         breaker.inherit(view.reason, view.admit == Admit.NONE ? view.retryAt : now);
       }
@@ -353,7 +353,7 @@ public final class Gate extends GateState {
 
   private void onEntered(State state) {
     if (state != State.HALF_OPEN) {
-      advice.reset();
+      retryDelay.reset();
     }
     if (state == State.CLOSED) {
       probes.onClosed();

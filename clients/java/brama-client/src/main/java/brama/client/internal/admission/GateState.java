@@ -31,7 +31,7 @@ public abstract class GateState {
   final RejectionLog.Entry rejections;
 
   /** Rejects nothing, and only times the probes of the offline breaker. */
-  final OwnBreaker own = new OwnBreaker();
+  final ShadowBreaker shadow = new ShadowBreaker();
 
   final Unanswered unanswered = new Unanswered();
 

@@ -31,7 +31,9 @@ public final class OfflineBreaker {
   /** Is replaced only when the breaker closes, however many probes fail. */
   Object outage = new Object();
 
-  /** Whether a view, a hold or a suspension has opened it. {@link OwnBreaker} then times probes. */
+  /**
+   * Whether a view, a hold or a suspension has opened it. {@link ShadowBreaker} then times probes.
+   */
   boolean inherited;
 
   public void open(@Nullable String why, long until) {

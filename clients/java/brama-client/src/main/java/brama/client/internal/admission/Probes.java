@@ -122,7 +122,7 @@ public final class Probes {
     return false;
   }
 
-  /** Notes that a probe was cancelled. Returns whether the rejection of a sibling is blamed. */
+  /** Notes that a probe was cancelled. Returns whether a sibling's rejection was the cause. */
   @SuppressWarnings("ReferenceEquality")
   boolean onCancelled(CallState ticket, long now) {
     for (Probe probe : current) {
@@ -135,7 +135,7 @@ public final class Probes {
 
   void onRejected(Caller caller, long now) {
     // A caller that has given up or has no time left also cancels the probe, so its rejection is
-    // not to blame.
+    // not the cause of that cancellation.
     if (caller.interrupted || caller.hasWaitedForProbe) {
       return;
     }
@@ -204,7 +204,7 @@ public final class Probes {
     return current.removeIf(probe -> probe.sent);
   }
 
-  /** Returns a value that stays equal for as long as a blame lasts. */
+  /** Returns a value that stays equal for one outage. */
   private Object outage() {
     return gate.breaker == null ? gate.origin() : gate.breaker.outage;
   }

@@ -47,7 +47,7 @@ public final class Readiness {
   private final Lane lane;
   private final Probes probes;
   private final Registration registration;
-  private final HeardMode heard;
+  private final LastKnownMode lastKnownMode;
 
   /** The callbacks from {@link #watch}. Each wakes one consumer that sleeps through a pause. */
   private final Set<Runnable> waiters = new HashSet<>();
@@ -62,12 +62,17 @@ public final class Readiness {
 
   private Stage announced = Stage.READY;
 
-  Readiness(GateState gate, Lane lane, Probes probes, Registration registration, HeardMode heard) {
+  Readiness(
+      GateState gate,
+      Lane lane,
+      Probes probes,
+      Registration registration,
+      LastKnownMode lastKnownMode) {
     this.gate = gate;
     this.lane = lane;
     this.probes = probes;
     this.registration = registration;
-    this.heard = heard;
+    this.lastKnownMode = lastKnownMode;
   }
 
   /** Returns the nanoseconds until the circuit is ready, or 0. It changes nothing. */
@@ -157,7 +162,9 @@ public final class Readiness {
 
   private boolean wouldAwaitView(long now) {
     ViewSource feed = gate.feed;
-    if (feed == null || (gate.isOffline(now) && !heard.isAwaited(now)) || heard.endsWaits(now)) {
+    if (feed == null
+        || (gate.isOffline(now) && !lastKnownMode.isAwaited(now))
+        || lastKnownMode.endsWaits(now)) {
       return false;
     }
     return gate.view.isMissing() ? registration.wouldAwait(now) : now < feed.awaitUntil();

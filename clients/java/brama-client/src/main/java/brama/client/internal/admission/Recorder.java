@@ -63,7 +63,7 @@ public final class Recorder {
 
   private final RateWindow ownRate = new RateWindow();
 
-  /** One bit for each kind of request that {@link #hurry} has made since the last report. */
+  /** One bit for each kind of request that {@link #flushEarly} has made since the last report. */
   private int requests;
 
   /** The earliest time for the next alarm. */
@@ -197,12 +197,12 @@ public final class Recorder {
     }
     if (breaker != null && isLocalProbe && failure != null && fails) {
       View.Rules rules = gate.view.offline;
-      long until = breaker.inherited ? gate.own.retryAt(rules, now) : now + rules.open();
+      long until = breaker.inherited ? gate.shadow.retryAt(rules, now) : now + rules.open();
       breaker.open(failure.reason(), until);
     } else if (breaker != null && !fails && breaker.period.equals(ticket.period)) {
       // A probe of this half-open period closes the breaker, even if another has replaced it.
       breaker.close();
-      gate.own.close();
+      gate.shadow.close();
       runs.clear();
       gate.suspended = false;
       recoveredAt = now;
@@ -248,7 +248,7 @@ public final class Recorder {
     if (now >= alarmAt) {
       alarmAt = NEVER;
       quietUntil = now + ALARM_GAP;
-      hurry(false, true);
+      flushEarly(false, true);
     }
   }
 
@@ -276,9 +276,9 @@ public final class Recorder {
         || (lost >= LEAST_LOST_TIME && lost > whole / 2);
   }
 
-  /** Returns whether the failure is a wrong request for which no user has a rule. */
+  /** Returns whether the failure is a client error for which no user has a rule. */
   private boolean isExcused(Cause failure) {
-    return failure.isWrongRequest(gate.isAdaptive())
+    return failure.isClientError(gate.isAdaptive())
         && !gate.view.hasStatedRule(failure.errorClass());
   }
 
@@ -286,7 +286,7 @@ public final class Recorder {
     outcomes.expire(oldBefore(now));
     record(callOf(ticket, false), Kind.SLOW, null, now);
     if (gate.report.slowCalls()) {
-      hurry(false, false);
+      flushEarly(false, false);
     }
   }
 
@@ -307,12 +307,12 @@ public final class Recorder {
     // An item states only its last failure's time to retry, so it takes no later outcome.
     if (failure != null && failure.retryAfter() != null && report.retryAfter()) {
       item.complete = true;
-      hurry(false, false);
+      flushEarly(false, false);
     }
     if (failure == null) {
-      gate.own.close();
+      gate.shadow.close();
     } else if (!excused) {
-      gate.own.add(calls.count, true, gate.view.offline, now);
+      gate.shadow.add(calls.count, true, gate.view.offline, now);
     }
     // The rest is only for ordinary calls that can change the state.
     boolean current = calls.origin.equals(gate.origin());
@@ -321,9 +321,9 @@ public final class Recorder {
     }
     // A call that is only sampled gets a report that a busy node may delay.
     if (failure == null ? reportNextSuccess : report.failures()) {
-      hurry(false, false);
+      flushEarly(false, false);
     } else if (sampled && report.samples()) {
-      hurry(true, false);
+      flushEarly(true, false);
     }
     if (failure == null) {
       reportNextSuccess = false;
@@ -377,13 +377,13 @@ public final class Recorder {
     } else if (breaker == null && gate.hold == null && view.modeUntil == 0) {
       item.sampled.add(
           Kind.FAILURES, (now - run.began) / limit <= gate.report.burst() ? run.unsampled : 0, "");
-      hurry(false, false);
+      flushEarly(false, false);
       if (settings.onUnreachable == OfflineChoice.ALLOW) {
         runs.clear();
       } else {
         gate.hold = new Hold(now + settings.acquireTimeout, failure.reason());
-        // If the offline breaker takes over from this hold, the own breaker says when it probes.
-        gate.own.open(view.offline, now);
+        // If the offline breaker takes over from this hold, the shadow breaker says when it probes.
+        gate.shadow.open(view.offline, now);
       }
     }
   }
@@ -414,12 +414,12 @@ public final class Recorder {
     item.add(kind, calls.count, failure, calls.wasSlow);
     dropIfClosed(calls.wasSlow ? 0 : calls.count);
     if (!calls.permit.isEmpty()) {
-      hurry(false, false);
+      flushEarly(false, false);
     } else if ((report.rates() || report.everyCalls() < Long.MAX_VALUE)
         && generation > 0
         && generation == gate.view.generation) {
       Item period = outcomes.period;
-      // For a rate, a wrong request is a good call.
+      // For a rate, a client error is a good call.
       period.add(
           failure != null && isExcused(failure) ? Kind.SUCCESSES : kind,
           calls.count,
@@ -427,7 +427,7 @@ public final class Recorder {
           calls.wasSlow);
       period.began = Math.min(period.began, now);
       if (period.summary.calls() >= report.everyCalls()) {
-        hurry(false, true);
+        flushEarly(false, true);
       }
     }
     return item;
@@ -445,7 +445,7 @@ public final class Recorder {
    * Asks for an early report, unless an equal request waits. Each takes a lock that all circuits
    * share, so a burst of failures must make only one.
    */
-  private void hurry(boolean canWait, boolean regular) {
+  private void flushEarly(boolean canWait, boolean regular) {
     int request = 1 << ((canWait ? 1 : 0) + (regular ? 2 : 0));
     if ((requests & request) == 0 && !gate.context.status.isAlone()) {
       requests |= request;

@@ -5,8 +5,15 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Learns from cancelled probes whether the calls beside a probe must wait. It relies on the lock of
- * its user. Times are in nanoseconds. See "Siblings" in docs/internals/mechanisms.md.
+ * Decides whether the calls that begin together with a probe, its siblings, wait for that probe.
+ *
+ * <p>A program that starts several calls together often cancels all of them when one fails. In a
+ * half-open circuit, one becomes the probe and the others are rejected, so the program cancels each
+ * probe and the circuit never closes. Most programs want their rejections at once, however, so
+ * siblings wait only after cancelled probes have shown this pattern.
+ *
+ * <p>The user of this class must synchronize it. Times are in nanoseconds. See "Siblings" in
+ * docs/internals/mechanisms.md.
  */
 public final class Siblings {
   /** A call that begins before a probe is this old is its sibling. */
@@ -14,7 +21,9 @@ public final class Siblings {
 
   private static final int MAX_PASSED = 8;
 
-  private static final long BLAME_WITHIN = MILLISECONDS.toNanos(250);
+  /** A rejection counts as the cause of a cancellation that follows within this time. */
+  private static final long CAUSE_WITHIN = MILLISECONDS.toNanos(250);
+
   private static final int MAX_LATE_ROUNDS = 3;
 
   /** The marker of the outage in which the siblings of all probes wait, or null. */
@@ -28,9 +37,9 @@ public final class Siblings {
   /**
    * Notes that a probe begins.
    *
-   * @param outage a blame lasts for all probes with an equal value
+   * @param outage identifies the outage. What one probe shows applies to all probes of that outage
    * @param hasWaited whether the call has waited as a sibling. It can then be cancelled soon only
-   *     because its time is over, so no rejection is blamed
+   *     because its time is over, so no rejection counts as the cause
    */
   public OfProbe onProbe(Object outage, boolean hasWaited) {
     boolean isTrial = lateRounds >= MAX_LATE_ROUNDS;
@@ -50,22 +59,22 @@ public final class Siblings {
 
     private final boolean isTrial;
 
-    private final boolean canBeBlamed;
+    private final boolean rejectionCanBeCause;
 
     /** When the first sibling was rejected, or null. */
     private @Nullable Long rejectedAt;
 
-    private long blameWithin = BLAME_WITHIN;
+    private long causeWithin = CAUSE_WITHIN;
 
     private int passed;
 
     private boolean probeHasEnded;
-    private boolean blamed;
+    private boolean cancelledByRejection;
 
-    private OfProbe(Object outage, boolean isTrial, boolean canBeBlamed) {
+    private OfProbe(Object outage, boolean isTrial, boolean rejectionCanBeCause) {
       this.outage = outage;
       this.isTrial = isTrial;
-      this.canBeBlamed = canBeBlamed;
+      this.rejectionCanBeCause = rejectionCanBeCause;
     }
 
     /** Returns whether the siblings wait for the probe, because their rejection would cancel it. */
@@ -85,7 +94,7 @@ public final class Siblings {
      * sooner. That must not look like the effect of a rejection.
      */
     public void onPermit(long waited) {
-      blameWithin = BLAME_WITHIN - waited;
+      causeWithin = CAUSE_WITHIN - waited;
     }
 
     /**
@@ -98,17 +107,18 @@ public final class Siblings {
     }
 
     /**
-     * Returns whether a rejection is blamed, which excuses the probe in an adapter. Only the first
-     * probes of an outage get that excuse. Otherwise a short timeout could cancel each probe of a
-     * dependency that hangs, and none would fail.
+     * Returns whether a sibling's rejection has caused the cancellation. An adapter then does not
+     * count the probe as failed. Only the first probes of an outage get that exception. Otherwise a
+     * short timeout could cancel each probe of a dependency that hangs, and none would fail.
      */
     public boolean onProbeCancelled(long now) {
       if (probeHasEnded) {
-        return blamed;
+        return cancelledByRejection;
       }
       probeHasEnded = true;
-      blamed = canBeBlamed && rejectedAt != null && now - rejectedAt <= blameWithin;
-      if (blamed) {
+      cancelledByRejection =
+          rejectionCanBeCause && rejectedAt != null && now - rejectedAt <= causeWithin;
+      if (cancelledByRejection) {
         waitIn = outage;
       } else if (isTrial) {
         round++;
@@ -116,7 +126,7 @@ public final class Siblings {
         round++;
         lateRounds++;
       }
-      return blamed;
+      return cancelledByRejection;
     }
 
     /** Notes that the probe has succeeded or failed. After a cancellation, this has no effect. */

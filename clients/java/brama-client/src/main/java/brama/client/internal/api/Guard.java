@@ -150,7 +150,9 @@ public final class Guard implements Circuit {
     }
     CompletionStage<T> stage;
     try {
-      stage = requireNonNull(ticket.inside(work), "the work has returned no CompletionStage");
+      stage =
+          requireNonNull(
+              ticket.inside(work), "the work returned null instead of a CompletionStage");
     } catch (Throwable error) {
       stage = CompletableFuture.failedFuture(error);
     }
@@ -401,7 +403,7 @@ public final class Guard implements Circuit {
   @Override
   public void reportNow() {
     if (!runtime.status.isAlone()) {
-      runtime.reporter.hurry(gate, false, true);
+      runtime.reporter.flushEarly(gate, false, true);
     }
   }
 

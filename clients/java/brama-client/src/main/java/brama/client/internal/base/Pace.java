@@ -12,10 +12,10 @@ public final class Pace {
   /** The largest share of the calls that the client samples. */
   public volatile double maxShare = 1;
 
-  /** What each timeout gets in addition. 0 unless the node is crowded. */
+  /** What each timeout gets in addition. 0 unless the node is busy. */
   public volatile long extraTime;
 
-  /** After the loss of a crowded node, reports that can wait do so until this time. */
+  /** After the loss of a busy node, reports that can wait do so until this time. */
   public volatile long reconnectAt;
 
   /** Returns the longest time of one attempt of a request. */

@@ -142,13 +142,13 @@ public final class Settings {
   }
 
   private static Endpoint parse(String text, boolean tls, Redactor redactor) {
-    String advice =
+    String hint =
         "the endpoint " + redactor.clean(text) + " must be host:port or https://host:port";
     Matcher parts = ENDPOINT.matcher(text.toLowerCase(Locale.ROOT));
-    Checks.require(parts.matches() && (parts.group(1) != null || parts.group(3) != null), advice);
+    Checks.require(parts.matches() && (parts.group(1) != null || parts.group(3) != null), hint);
     boolean https = "https".equals(parts.group(1));
     int port = Integer.parseInt(requireNonNullElse(parts.group(3), https ? "443" : "80"));
-    Checks.require(port >= 1 && port <= 65_535, advice);
+    Checks.require(port >= 1 && port <= 65_535, hint);
     return new Endpoint(parts.group(2), port, tls || https);
   }
 

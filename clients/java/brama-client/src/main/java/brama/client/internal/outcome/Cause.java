@@ -39,7 +39,7 @@ public record Cause(
 
   /** Returns the failure without facts that would overrule the program, which has stated it. */
   public Cause stated(boolean adaptive) {
-    boolean keepsFacts = facts == null || !isWrongRequest(false) || (adaptive && !facts.isDenial());
+    boolean keepsFacts = facts == null || !isClientError(false) || (adaptive && !facts.isDenial());
     return keepsFacts ? this : with(null);
   }
 
@@ -47,7 +47,7 @@ public record Cause(
    * Returns whether the dependency has refused the request itself, and so works. Only the adaptive
    * policy reads the class of a failure without facts.
    */
-  public boolean isWrongRequest(boolean adaptive) {
+  public boolean isClientError(boolean adaptive) {
     if (retryAfter != null || isTimeout) {
       return false;
     }

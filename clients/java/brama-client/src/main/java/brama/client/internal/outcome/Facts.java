@@ -96,7 +96,7 @@ public record Facts(List<Chain> chains, @Nullable Duration duration) {
     if (chains.size() > 1) {
       return new Facts(chains, took);
     } else if (took == null) {
-      // By its class alone, a wrong request would be a failure that the program has stated.
+      // By its class alone, a client error would be a failure that the program has stated.
       return first.saysMoreThan(errorClass) || WrongRequests.isWrong(first) ? this : null;
     } else if (errorClass.equals(Failure.TIMEOUT)) {
       return new Facts(List.of(first.asTimeout()), took);

@@ -32,14 +32,14 @@ public final class Unseen {
   }
 
   private static String explain(Results kind) {
-    String advice =
+    String hint =
         switch (kind) {
           case STREAM -> "Read it to its end inside the guarded call";
           case QUERY -> "Run the query inside the guarded call";
           default -> "Guard a CompletionStage of its end";
         };
     return "whose end the client cannot see, so its failures do not count. "
-        + advice
+        + hint
         + ", or use acquire()";
   }
 }

@@ -74,7 +74,7 @@ public final class ClientRuntime {
     context =
         new SessionContext(
             settings, exceptions, threads, stalls, pace, log, status, network, gateContext);
-    gates = new Gates(context, this::feedWithRoom, this::onForgotten);
+    gates = new Gates(context, this::feedWithCapacity, this::onForgotten);
     cluster = new Cluster(context, gates, () -> feeds.forEach(feed -> feed.search.wake()));
     reporter = new Reporter(context, cluster, gates);
     requester = new Requester(context, cluster);
@@ -86,7 +86,7 @@ public final class ClientRuntime {
       log.warnOnce(MANY_CLIENTS + " clients are open: share one, or close those that are done");
     }
     if (!status.standalone) {
-      feedWithRoom();
+      feedWithCapacity();
       repeat("reporter", reporter::step);
       repeat("requester", requester::step);
       if (settings.flushAtExit) {
@@ -217,7 +217,7 @@ public final class ClientRuntime {
   }
 
   /** Returns a feed that takes another gate. It starts one if necessary. */
-  private Feed feedWithRoom() {
+  private Feed feedWithCapacity() {
     for (Feed feed : feeds) {
       if (feed.gates.size() < Feed.MAX_CIRCUITS) {
         return feed;
@@ -251,7 +251,7 @@ public final class ClientRuntime {
   private final class Requests implements Uplink {
     @Override
     public void report(CircuitName circuit, boolean canWait, boolean regular) {
-      gates.ifKnown(circuit, gate -> reporter.hurry(gate, canWait, regular));
+      gates.ifKnown(circuit, gate -> reporter.flushEarly(gate, canWait, regular));
     }
 
     @Override

@@ -25,7 +25,7 @@ public final class Cluster {
   public static final String VERSION = "0.15.0";
 
   /** From this {@code spread_ms} on, "Fleets of thousands" in protocol.md applies. */
-  private static final long CROWDED = 100 * MILLI;
+  private static final long BUSY_SPREAD = 100 * MILLI;
 
   private static final String SYNC = "/v1/client/sync";
 
@@ -94,12 +94,12 @@ public final class Cluster {
       throw context
           .exceptions()
           .cluster(
-              connection.node.endpoint() + ": the answer lacks its results", Exceptions.UNKNOWN);
+              connection.node.endpoint() + ": the response lacks its results", Exceptions.UNKNOWN);
     } else if (response.is("has_quorum")) {
       apply(response, false);
       onNotes(response, registered);
     } else {
-      hearModes(response);
+      applyModesWithoutQuorum(response);
       if (results + permits == 0) {
         throw connection.noQuorum();
       }
@@ -114,13 +114,13 @@ public final class Cluster {
     if (response.is("has_quorum")) {
       apply(response, false);
     } else {
-      hearModes(response);
+      applyModesWithoutQuorum(response);
     }
     return response.is("has_quorum");
   }
 
   /** Takes the modes of a message without a quorum. */
-  public void hearModes(Json response) {
+  public void applyModesWithoutQuorum(Json response) {
     long now = context.stalls().now();
     String id = response.object("header").text("cluster_id", "");
     context.network().warmUp.onAnswer(response);
@@ -134,7 +134,7 @@ public final class Cluster {
       for (Json view : response.objects("views")) {
         Gate gate = allGates.get(view.name());
         if (gate != null && !view.has("error")) {
-          gate.change(() -> gate.heard.hear(view, id, now));
+          gate.change(() -> gate.lastKnownMode.onViewWithoutQuorum(view, id, now));
         }
       }
     } finally {
@@ -169,7 +169,7 @@ public final class Cluster {
       if (streamed || !context.settings().stream) {
         long spread = Clock.millis(pace, "spread_ms", 0);
         context.pace().report = Clock.millis(pace, "report_ms", 0);
-        context.pace().extraTime = spread >= CROWDED ? 2 * spread : 0;
+        context.pace().extraTime = spread >= BUSY_SPREAD ? 2 * spread : 0;
       }
       for (Json view : response.objects("views")) {
         if (view.has("error")) {

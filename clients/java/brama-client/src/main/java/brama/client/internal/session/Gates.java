@@ -66,15 +66,15 @@ public final class Gates {
   }
 
   private final SessionContext context;
-  private final Supplier<Source> feedWithRoom;
+  private final Supplier<Source> feedWithCapacity;
   private final Consumer<Gate> onForgotten;
   private final Map<CircuitName, Entry> entries = new ConcurrentHashMap<>();
   private final ReentrantLock lock = new ReentrantLock();
   private final AtomicLong created = new AtomicLong();
 
-  Gates(SessionContext context, Supplier<Source> feedWithRoom, Consumer<Gate> onForgotten) {
+  Gates(SessionContext context, Supplier<Source> feedWithCapacity, Consumer<Gate> onForgotten) {
     this.context = context;
-    this.feedWithRoom = feedWithRoom;
+    this.feedWithCapacity = feedWithCapacity;
     this.onForgotten = onForgotten;
   }
 
@@ -181,7 +181,7 @@ public final class Gates {
     if (created.incrementAndGet() % KEPT == 0) {
       forgetUnused();
     }
-    Source feed = context.status().isAlone() ? null : feedWithRoom.get();
+    Source feed = context.status().isAlone() ? null : feedWithCapacity.get();
     var entry = new Entry(new Gate(context.gateContext(), name), feed);
     // Calls find the gate with its feed, and its first view finds the gate.
     entry.gate.feed = feed;

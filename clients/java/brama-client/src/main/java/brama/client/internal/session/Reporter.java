@@ -64,7 +64,7 @@ public final class Reporter {
     regularAt = Clock.read() + Clock.between(0, 1, context.settings().reportInterval);
   }
 
-  public void hurry(Gate gate, boolean mayWait, boolean regular) {
+  public void flushEarly(Gate gate, boolean mayWait, boolean regular) {
     locked(
         () -> {
           if (due.isEmpty() || (canWait && !mayWait)) {
@@ -271,7 +271,7 @@ public final class Reporter {
   private void retryAfter(ClusterException error, boolean mayWait, long giveUpAt) {
     wakeFlushes();
     connection.failOver(error, giveUpAt);
-    // After the loss of a crowded node, a batch that can wait does so until something cannot.
+    // After the loss of a busy node, a batch that can wait does so until something cannot.
     while (mayWait
         && Clock.read() < context.pace().reconnectAt
         && !context.status().closed

@@ -107,7 +107,7 @@ public final class Requester {
       }
     }
     if (context.pace().extraTime > 0) {
-      // That this short time has passed says nothing against a crowded node.
+      // A busy node can need longer than this short wait, so that is no reason to leave it.
       connection.failures = 0;
     }
     for (int i = 0; i < gates.size(); i++) {

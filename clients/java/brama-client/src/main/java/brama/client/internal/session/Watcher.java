@@ -189,7 +189,7 @@ final class Watcher extends Feed {
       if (isOld()) {
         throw context.exceptions().cluster("the stream is old", Exceptions.UNKNOWN);
       } else if (!message.is("has_quorum")) {
-        cluster.hearModes(message);
+        cluster.applyModesWithoutQuorum(message);
         leaveAt = Math.min(leaveAt, now + NO_QUORUM_LIMIT + context.pace().extraTime);
         // Only a new stream would send these views again.
         if (now >= leaveAt || !complete || !message.list("views").isEmpty()) {

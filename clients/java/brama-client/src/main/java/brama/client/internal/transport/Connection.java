@@ -31,7 +31,7 @@ import org.jspecify.annotations.Nullable;
 public final class Connection {
   private static final long MAX_IDLE = 30 * SECOND;
 
-  /** A cold JVM with little processor time needs seconds for its own part of a handshake. */
+  /** A cold JVM with little CPU time needs seconds for its own part of a handshake. */
   private static final long MAX_HANDSHAKE = 30 * SECOND;
 
   public volatile Node node;
@@ -81,7 +81,7 @@ public final class Connection {
       return;
     }
     network.explain(error);
-    // If all clients of a crowded node left it during an election, they would overload the next.
+    // If all clients of a busy node left it during an election, they would overload the next.
     boolean stays =
         network.pace.extraTime > 0
             && error.reason().equals("NO_LEADER")

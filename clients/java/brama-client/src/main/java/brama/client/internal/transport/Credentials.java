@@ -27,14 +27,13 @@ public final class Credentials {
   }
 
   private void check(List<Endpoint> endpoints) {
-    String advice = " needs an encrypted connection: set BRAMA_CA, or use https://";
+    String hint = " needs an encrypted connection: set BRAMA_CA, or use https://";
     Checks.require(
-        token().isEmpty() || endpoints.stream().allMatch(Endpoint::keepsSecrets),
-        "a token" + advice);
+        token().isEmpty() || endpoints.stream().allMatch(Endpoint::keepsSecrets), "a token" + hint);
     if (endpoints.stream().anyMatch(Endpoint::tls)) {
       requireNonNull(tls.context());
     } else {
-      Checks.require(settings.cert == null, "a certificate" + advice);
+      Checks.require(settings.cert == null, "a certificate" + hint);
     }
   }
 

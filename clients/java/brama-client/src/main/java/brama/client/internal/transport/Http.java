@@ -93,7 +93,7 @@ final class Http {
   private int readHead() throws IOException {
     String first = line();
     if (!first.startsWith("HTTP/1.") || first.length() < 12) {
-      throw new IOException("the answer is no HTTP/1.1; a node with TLS needs BRAMA_CA");
+      throw new IOException("the response is not HTTP/1.1; a node with TLS needs BRAMA_CA");
     }
     int status = Integer.parseInt(first.substring(9, 12));
     left = status == 204 || status == 304 ? 0 : -1;

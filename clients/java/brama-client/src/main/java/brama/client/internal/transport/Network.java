@@ -48,7 +48,7 @@ public final class Network {
     this.exceptions = exceptions;
   }
 
-  /** Notes a failed attempt, and logs it with advice if it is no passing trouble. */
+  /** Notes a failed attempt, and logs it with a hint unless the error is temporary. */
   public void explain(ClusterException error) {
     if (status.closed) {
       return;

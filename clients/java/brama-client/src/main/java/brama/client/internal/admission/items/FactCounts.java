@@ -34,14 +34,14 @@ public final class FactCounts {
     }
   }
 
-  boolean hasRoomFor(@Nullable Cause failure) {
+  boolean hasCapacityFor(@Nullable Cause failure) {
     return entries.size() < MAX_ENTRIES
         || failure == null
         || failure.facts() == null
         || indexOf(failure.errorClass(), failure.facts()) >= 0;
   }
 
-  /** Counts failures with these facts. If the item has no room, it drops the facts. */
+  /** Counts failures with these facts. A full item drops the facts. */
   void add(String errorClass, Facts facts, long failures) {
     int index = indexOf(errorClass, facts);
     long earlier = index < 0 ? 0 : entries.remove(index).failures;
@@ -50,7 +50,9 @@ public final class FactCounts {
     }
   }
 
-  /** An entry whose class has no room in {@code results} keeps its facts, but loses its class. */
+  /**
+   * An entry whose class does not fit into {@code results} keeps its facts, but loses its class.
+   */
   void addAll(FactCounts other, Tally results) {
     for (Entry entry : other.entries) {
       add(results.hasClass(entry.errorClass) ? entry.errorClass : "", entry.facts, entry.failures);

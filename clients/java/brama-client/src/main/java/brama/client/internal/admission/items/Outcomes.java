@@ -97,7 +97,7 @@ public final class Outcomes {
 
     boolean suits(@Nullable String ruleOfCause, @Nullable Cause cause) {
       return (ruleOfCause == null || rule == null || ruleOfCause.equals(rule))
-          && facts.hasRoomFor(cause);
+          && facts.hasCapacityFor(cause);
     }
 
     /** {@code period} has the calls for the field {@code sample}. Null leaves that out. */

@@ -15,7 +15,7 @@ import org.jspecify.annotations.Nullable;
 
 /**
  * Logs when this process starts and stops rejecting the calls of a circuit. An outage can reject
- * thousands of calls a second on hundreds of circuits, so the lines are limited. A thread may use
+ * thousands of calls per second on hundreds of circuits, so the lines are limited. A thread may use
  * it while it holds the lock of a gate.
  */
 public final class RejectionLog {
@@ -76,7 +76,7 @@ public final class RejectionLog {
   private long periodUntil = -NEVER;
 
   /** How many more lines may name a circuit in this period. */
-  private int room;
+  private int linesLeft;
 
   private int moreRejecting;
   private int moreAdmitting;
@@ -121,21 +121,21 @@ public final class RejectionLog {
     RejectionKind cause = entry.cause;
     if ((cause != null) == entry.logged) {
       return true;
-    } else if (now < entry.quietUntil || (cause == null && entry.named && room == 0)) {
+    } else if (now < entry.quietUntil || (cause == null && entry.named && linesLeft == 0)) {
       return false;
     }
     entry.logged = cause != null;
     if (cause == null) {
       entry.quietUntil = now + PERIOD;
     } else {
-      entry.named = room > 0;
+      entry.named = linesLeft > 0;
     }
     if (!entry.named) {
       moreRejecting += cause == null ? 0 : 1;
       moreAdmitting += cause == null ? 1 : 0;
       return true;
     }
-    room--;
+    linesLeft--;
     String circuit = "the circuit " + entry.circuit;
     if (cause == null) {
       log.write(Level.INFO, circuit + " admits calls again");
@@ -157,7 +157,7 @@ public final class RejectionLog {
       log.write(Level.INFO, moreAdmitting + " more circuits admit calls again");
     }
     periodUntil = now + PERIOD;
-    room = MAX_LINES;
+    linesLeft = MAX_LINES;
     moreRejecting = 0;
     moreAdmitting = 0;
   }

@@ -41,7 +41,7 @@ public final class View implements ClassRules {
   /**
    * The rule for one class of failures.
    *
-   * @param implied whether the node has added it, so that wrong requests begin no hold
+   * @param implied whether the node has added it, so that client errors begin no hold
    */
   public record ClassRule(boolean ignored, long holdAfter, boolean implied) {}
 
@@ -177,7 +177,10 @@ public final class View implements ClassRules {
     }
   }
 
-  /** Returns whether the cluster lacks the circuit, or has not answered. A heard mode can apply. */
+  /**
+   * Returns whether the cluster lacks the circuit, or has not answered. A last known mode can
+   * apply.
+   */
   public boolean isMissing() {
     return generation < 0;
   }

@@ -17,7 +17,7 @@ import org.junit.jupiter.api.extension.ExtendWith;
 /** What the offline breaker counts. */
 @Timeout(120)
 @ExtendWith(BramaExtension.class)
-final class OfflineWrongRequestsTest {
+final class OfflineClientErrorsTest {
   private static final Policy ADAPTIVE = Policy.empty().adaptive(true).expiry(Duration.ofHours(1));
   private static final List<Throwable> WRONG =
       List.of(
@@ -39,7 +39,7 @@ final class OfflineWrongRequestsTest {
   }
 
   @Test
-  void wrongRequestsOpenItOnlyAsStatedFailures(BramaClient client) {
+  void clientErrorsOpenItOnlyAsStatedFailures(BramaClient client) {
     for (Throwable error : WRONG) {
       assertEquals(State.CLOSED, stateAfterFive(client, ADAPTIVE, error));
       assertEquals(State.CLOSED, stateAfterFive(client, Policy.empty(), error));
@@ -69,7 +69,7 @@ final class OfflineWrongRequestsTest {
   }
 
   @Test
-  void aWrongRequestIsASuccessfulProbe(BramaClient client) throws Exception {
+  void aClientErrorIsASuccessfulProbe(BramaClient client) throws Exception {
     Circuit circuit = client.circuitBuilder("a").policy(ADAPTIVE).build();
     circuit.open(null, Duration.ofMillis(1)).join();
     Waiting.until(() -> circuit.snapshot().state() == State.HALF_OPEN);

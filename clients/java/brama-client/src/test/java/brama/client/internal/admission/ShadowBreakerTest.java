@@ -10,7 +10,7 @@ import java.util.List;
 import org.junit.jupiter.api.Test;
 
 /** See "Own breaker" in docs/internals/mechanisms.md. */
-class OwnBreakerTest {
+class ShadowBreakerTest {
   /**
    * Simulates 200 s of an outage, and returns the seconds at which the process probes. The circuit
    * opens at 0 s, and the first probe is allowed from 55 s on. All probes fail, and all other calls
@@ -20,25 +20,25 @@ class OwnBreakerTest {
    * @param held whether the process's own failures have opened the circuit at 0 s
    */
   private static List<Integer> probes(Rules rules, int gap, boolean held) {
-    var own = new OwnBreaker();
+    var shadow = new ShadowBreaker();
     var made = new ArrayList<Integer>();
     long retryAt = 55 * SECOND;
     if (held) {
-      own.open(rules, 0);
+      shadow.open(rules, 0);
     }
     for (int second = 0; second < 200; second += gap) {
       long now = second * SECOND;
-      own.add(1, now >= retryAt, rules, now);
+      shadow.add(1, now >= retryAt, rules, now);
       if (now >= retryAt) {
         made.add(second);
-        retryAt = own.retryAt(rules, now);
+        retryAt = shadow.retryAt(rules, now);
       }
     }
     return made;
   }
 
   @Test
-  void probesAfterAnInheritedOpeningFollowAnOwnBreaker() {
+  void probesAfterAnInheritedOpeningFollowTheShadowBreaker() {
     // 5 failures in a row open the breaker for 60 s.
     var count = new Rules(5, 0, 20, 10 * SECOND, 60 * SECOND);
     // The model opens at 0 s, so it probes at 60, 120 and 180 s.

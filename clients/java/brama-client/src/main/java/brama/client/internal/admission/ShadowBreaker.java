@@ -6,20 +6,27 @@ import static brama.client.internal.base.Clock.SECOND;
 import brama.client.internal.admission.view.View.Rules;
 
 /**
- * Says when the offline breaker probes again after an inherited opening. See "Own breaker" in
- * docs/internals/mechanisms.md.
+ * Models an ordinary circuit breaker that sees only this process's calls. It rejects nothing, and
+ * only chooses when the offline breaker probes again.
+ *
+ * <p>The offline breaker can inherit its open state from a view, a hold or a suspension. A whole
+ * open period after each failed probe could then block calls for longer than an unshared breaker
+ * would. So the next probe comes when this model would probe. The model assumes that rejected calls
+ * would have failed.
+ *
+ * <p>Needs the gate's lock. See "Own breaker" in docs/internals/mechanisms.md.
  */
-final class OwnBreaker {
+final class ShadowBreaker {
   /** The time between probes while the real failures are below the threshold. */
   private static final long SHORT_PAUSE = 5 * SECOND;
 
-  /** The failed and the rejected calls that the own breaker would have admitted. */
+  /** The failed and the rejected calls that the shadow breaker would have admitted. */
   private long attempts;
 
   /** The calls that have really run and failed. */
   private long failures;
 
-  /** When the own breaker admits its next call. */
+  /** When the shadow breaker admits its next call. */
   private long probeAt = -NEVER;
 
   /**
@@ -51,7 +58,7 @@ final class OwnBreaker {
     }
   }
 
-  /** Opens the own breaker, by counting as many real failures as its threshold. */
+  /** Opens the shadow breaker, by counting as many real failures as its threshold. */
   void open(Rules rules, long now) {
     add(limit(rules), true, rules, now);
   }

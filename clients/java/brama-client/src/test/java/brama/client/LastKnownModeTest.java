@@ -11,7 +11,7 @@ import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
 
-class HeardModeTest {
+class LastKnownModeTest {
   private record Step(
       String why, String cluster, boolean hasQuorum, int revision, Json view, boolean admits) {}
 
@@ -55,7 +55,7 @@ class HeardModeTest {
         if (step.hasQuorum) {
           client.runtime.cluster.apply(message, false);
         } else {
-          client.runtime.cluster.hearModes(message);
+          client.runtime.cluster.applyModesWithoutQuorum(message);
         }
         Thread.sleep(2);
         assertEquals(step.admits, circuit.admitNow() instanceof Call, step.why);

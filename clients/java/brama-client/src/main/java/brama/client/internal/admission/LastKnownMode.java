@@ -8,46 +8,52 @@ import java.util.List;
 import java.util.function.ObjLongConsumer;
 
 /**
- * Keeps the mode that nodes without a quorum have told. Needs the gate's lock. See "Heard modes" in
- * docs/internals/mechanisms.md.
+ * Applies an operator's mode, such as {@code forced_open}, while the cluster has no quorum.
+ *
+ * <p>A node without a quorum can be far behind, so the client does not follow its views. But a mode
+ * lasts until it expires or an operator changes it, so the last one that such a node knows is
+ * probably still right. This class keeps that mode, and copies it into the gate's view once the
+ * client has failed to find a quorum.
+ *
+ * <p>Needs the gate's lock. See "Heard modes" in docs/internals/mechanisms.md.
  */
-public final class HeardMode {
+public final class LastKnownMode {
   private final GateState gate;
   private final ObjLongConsumer<Json> setView;
 
   /** The id of the cluster. It is empty until a node without a quorum has answered. */
   private String cluster = "";
 
-  /** The newest view from a node without a quorum. It has arrived at {@link #heardAt}. */
+  /** The newest view from a node without a quorum. It arrived at {@link #receivedAt}. */
   private Json message = Json.EMPTY;
 
-  private long heardAt;
+  private long receivedAt;
 
-  /** Whether {@link #obey} has yet to copy the heard mode into the gate's view. */
+  /** Whether {@link #obey} has yet to copy the last known mode into the gate's view. */
   private boolean isPending;
 
-  /** Whether the client has found no quorum, so that the heard mode may apply. */
+  /** Whether the client has found no quorum, so that the last known mode may apply. */
   private boolean isDue;
 
   /** Whether each node has answered without a quorum, or has failed. */
   private volatile boolean isFinal;
 
-  HeardMode(GateState gate, ObjLongConsumer<Json> setView) {
+  LastKnownMode(GateState gate, ObjLongConsumer<Json> setView) {
     this.gate = gate;
     this.setView = setView;
   }
 
   /** Takes the newest view of the first cluster that answers. {@code from} is that cluster's id. */
-  public void hear(Json view, String from, long now) {
+  public void onViewWithoutQuorum(Json view, String from, long now) {
     if (!cluster.isEmpty() && !cluster.equals(from)) {
       return;
     }
     cluster = from;
     if (view.integer("revision", 0) > Math.max(message.integer("revision", 0), gate.revision)) {
       message = view;
-      heardAt = now;
+      receivedAt = now;
       isPending = true;
-      // The heard mode alters the gate's view, so the client needs the whole view again.
+      // The last known mode alters the gate's view, so the client needs the whole view again.
       if (view.has("mode") || gate.view.modeUntil != 0) {
         gate.tag = "";
       }
@@ -63,7 +69,7 @@ public final class HeardMode {
     isDue |= isFinal;
   }
 
-  /** Notes that a call's wait for a view has run out, so that the heard mode applies. */
+  /** Notes that a call's wait for a view has run out, so that the last known mode applies. */
   void onWaitInVain() {
     isDue = true;
   }
@@ -78,7 +84,9 @@ public final class HeardMode {
     return cluster.isEmpty() && gate.revision == 0 && gate.context.lacksQuorum(now);
   }
 
-  /** Copies the heard mode, or its end, into the gate's view if the client has found no quorum. */
+  /**
+   * Copies the last known mode, or its end, into the gate's view if the client has found no quorum.
+   */
   void obey(long now) {
     if (!isPending || !(isDue || gate.isOffline(now))) {
       return;
@@ -86,14 +94,14 @@ public final class HeardMode {
     isPending = false;
     isDue = true;
     if (message.has("mode")
-        && now < heardAt + Clock.millis(message.object("mode"), "remaining_ms", NEVER)) {
-      setView.accept(withModeOf(message), heardAt);
+        && now < receivedAt + Clock.millis(message.object("mode"), "remaining_ms", NEVER)) {
+      setView.accept(withModeOf(message), receivedAt);
     } else if (now < gate.view.modeUntil) {
       setView.accept(withModeOf(Json.of("admit", "all", "mode", Json.of("remaining_ms", 0))), now);
     }
   }
 
-  /** A view with a quorum ends the heard mode, unless that has the higher revision. */
+  /** A view with a quorum ends the last known mode, unless that has the higher revision. */
   void onView() {
     if (message.integer("revision", 0) > gate.revision && cluster.equals(gate.context.clusterId)) {
       isPending = true;
