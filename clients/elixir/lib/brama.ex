@@ -93,7 +93,7 @@ defmodule Brama do
   In a half-open circuit, `true` takes a probe. The process has it until it reports or exits, or
   until `probe_timeout`. To look at a circuit without making a call, use `status/2`.
   In an adaptive circuit, it counts as a running call until the process reports, asks or exits.
-  While that circuit has stopped its fleet, it is `true` only for a call of the trickle.
+  While that circuit blocks its fleet's calls, it is `true` only for probe traffic.
   """
   @spec available?(id(), keyword()) :: boolean()
   def available?(identifier, opts \\ []), do: Call.available?(Name.new(identifier, opts))

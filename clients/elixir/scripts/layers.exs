@@ -1,4 +1,4 @@
-# Fails if a file depends on a room that its own room must not know. REFERENCE.md has the rooms.
+# Fails if a file depends on a layer that its own layer must not know. REFERENCE.md has the layers.
 #
 #   elixir layers.exs GRAPH EBIN
 #
@@ -14,7 +14,7 @@ defmodule Layers do
     "api" => ~w(base outcome admission transport session api)
   }
 
-  # These modules have public names, so they are outside the folders of their rooms.
+  # These modules have public names, so they are outside the folders of their layers.
   @public %{
     "error.ex" => "base",
     "log.ex" => "base",
@@ -43,16 +43,16 @@ defmodule Layers do
 
     upward =
       for {"lib/" <> _ = from, to} <- Enum.uniq(edges ++ typed),
-          room(to) not in Map.fetch!(@may_use, room(from)),
-          do: "#{from}: #{room(from)} must not depend on #{to}"
+          layer(to) not in Map.fetch!(@may_use, layer(from)),
+          do: "#{from}: #{layer(from)} must not depend on #{to}"
 
     problems = upward ++ Enum.flat_map(beams, &forbidden_calls/1)
     Enum.each(Enum.sort(problems), &IO.puts(:stderr, &1))
     if problems == [], do: :ok, else: exit({:shutdown, 1})
   end
 
-  @spec room(Path.t()) :: String.t() | nil
-  defp room(file) do
+  @spec layer(Path.t()) :: String.t() | nil
+  defp layer(file) do
     case Path.split(file) do
       ["lib", "brama", folder, _ | _] -> folder
       ["lib", "brama", name] -> Map.get(@public, name, "api")
@@ -89,14 +89,14 @@ defmodule Layers do
 
     for {module, function, _arity} <- imports,
         call = "#{inspect(module)}.#{function}",
-        forbidden?(room(file), call),
-        do: "#{file}: #{room(file)} must not call #{call}"
+        forbidden?(layer(file), call),
+        do: "#{file}: #{layer(file)} must not call #{call}"
   end
 
   @spec forbidden?(String.t() | nil, String.t()) :: boolean()
   defp forbidden?("outcome", call), do: network?(call)
   defp forbidden?("admission", call), do: network?(call) or new_process?(call)
-  defp forbidden?(_room, _call), do: false
+  defp forbidden?(_layer, _call), do: false
 
   @spec network?(String.t()) :: boolean()
   defp network?(call), do: call =~ ~r/^:(gen_tcp|gen_udp|socket|ssl|inet|httpc)\./

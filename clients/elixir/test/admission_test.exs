@@ -52,14 +52,14 @@ defmodule Brama.AdmissionTest do
   test "rejections are spread only with a spacing, and questions move nothing", %{id: id} do
     disconnect()
     rejection = %{"retry_after_ms" => 100, "max_backlog_ms" => 2_500_000}
-    advice = fn -> Brama.call(id, &flunk/0, fallback: & &1.retry_after) end
+    retry_delay = fn -> Brama.call(id, &flunk/0, fallback: & &1.retry_after) end
     show(id, Map.put(@shedding, "rejection", rejection))
-    assert {advice.(), advice.()} == {100, 100}
+    assert {retry_delay.(), retry_delay.()} == {100, 100}
 
     for position <- [0, 1, 2, 0, 1] do
       show(id, Map.put(@shedding, "rejection", Map.put(rejection, "spacing_ms", 1_000_000)))
       refute Brama.available?(id)
-      assert advice.() in max(position * 900_000, 50)..(position * 1_000_000 + 150)
+      assert retry_delay.() in max(position * 900_000, 50)..(position * 1_000_000 + 150)
     end
   end
 
@@ -134,16 +134,16 @@ defmodule Brama.AdmissionTest do
     refute state(id).admission.cancellations.trial
   end
 
-  test "after the open period, rejections advise at least half a second", %{id: id} do
-    advice = fn -> Brama.call(id, &flunk/0, fallback: & &1.retry_after) end
+  test "after the open period, the retry delay is at least half a second", %{id: id} do
+    retry_delay = fn -> Brama.call(id, &flunk/0, fallback: & &1.retry_after) end
     Brama.TestHelpers.set_state(id, :half_open)
     together(id, [fn -> hang(id) end])
-    assert advice.() >= 500
+    assert retry_delay.() >= 500
     disconnect()
     show(id, %{"admit" => "none", "retry_after_ms" => 600_000})
-    assert advice.() in 500_000..600_000
+    assert retry_delay.() in 500_000..600_000
     show(id, %{"admit" => "none", "retry_after_ms" => 0})
-    assert advice.() in 500..750
+    assert retry_delay.() in 500..750
   end
 
   defp cancel_probe(id, opts \\ []) do

@@ -1,11 +1,11 @@
 defmodule Brama.CancellationsTest do
-  # The rules for cancelled probes, and for advice after the open period, with given times.
+  # The rules for cancelled probes, and for the retry delay after the open period, with given times.
   use ExUnit.Case, async: true
 
-  alias Brama.Admission.Advice
+  alias Brama.Admission.RetryDelay
   alias Brama.Admission.Siblings.Cancellations
 
-  test "only a cancellation within 250 ms of an unanswered rejection blames it" do
+  test "an unanswered rejection is the cause of a cancellation only within 250 ms" do
     assert {true, _} = probe(%Cancellations{}, :cancelled, 250)
     assert {false, %{late_rounds: 1}} = probe(%Cancellations{}, :cancelled, 251)
     assert {false, %{late_rounds: 1}} = probe(%Cancellations{}, :cancelled, 1, nil)
@@ -34,16 +34,16 @@ defmodule Brama.CancellationsTest do
              Cancellations.finish(state, :b, :cancelled, [], 700)
   end
 
-  test "advice grows while a job returns on time, and begins again after a pause" do
-    {times, {advice, now}} =
-      Enum.map_reduce(1..6, {%Advice{}, 0}, fn _, {advice, now} ->
-        {time, advice} = Advice.next(advice, now)
-        {time, {advice, now + time}}
+  test "the retry delay grows while a job returns on time, and begins again after a pause" do
+    {times, {state, now}} =
+      Enum.map_reduce(1..6, {%RetryDelay{}, 0}, fn _, {state, now} ->
+        {time, state} = RetryDelay.next(state, now)
+        {time, {state, now + time}}
       end)
 
     assert hd(times) in 500..750 and Enum.at(times, 1) in 1_500..3_000
     assert List.last(times) in 20_000..30_000
-    assert elem(Advice.next(advice, now + 1_001), 0) in 500..750
+    assert elem(RetryDelay.next(state, now + 1_001), 0) in 500..750
   end
 
   defp late(rounds),

@@ -25,7 +25,7 @@ defmodule Brama.ClusterTest do
     assert Brama.call(id, fn -> :after_close end) == :after_close
   end
 
-  test "after the loss of a crowded node, only urgent reports go at once", %{id: id} do
+  test "after the loss of a busy node, only urgent reports go at once", %{id: id} do
     Brama.register(id)
     # Only the stream asks for each failure at once.
     eventually(fn -> :sys.get_state(Brama.ConnectionManager.whereis({nil, id})).watched end)
@@ -203,7 +203,7 @@ defmodule Brama.ClusterTest do
     end
   end
 
-  test "a crowd that reads the status shares a few connections", %{id: id} do
+  test "many readers of the status share a few connections", %{id: id} do
     Brama.register(id)
     before = length(Port.list())
     readers = for _ <- 1..200, do: Task.async(fn -> {Brama.status(id), length(Port.list())} end)
@@ -340,7 +340,7 @@ defmodule Brama.ClusterTest do
     refute Brama.available?(id)
   end
 
-  test "`available?` and the call after it need one draw of the trickle", %{id: id} do
+  test "`available?` and the call after it need one draw of the probe traffic", %{id: id} do
     show(id, %{"shedding" => %{"share" => 0.3}})
     results = for _ <- 1..200, Brama.available?(id), do: Brama.call(id, fn -> :ok end)
     assert length(results) in 20..110 and Enum.uniq(results) == [:ok]

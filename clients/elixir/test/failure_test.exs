@@ -28,9 +28,12 @@ defmodule Brama.FailureTest do
         ],
         do: assert(Failure.class(error) == class)
 
-    assert Failure.blameless?(Map.put(grpc.(1), :message, "The operation was cancelled"))
-    refute Failure.blameless?(Map.put(grpc.(1), :message, "by a proxy"))
-    refute Failure.blameless?([:improper | :list])
+    assert Failure.unrelated_to_dependency?(
+             Map.put(grpc.(1), :message, "The operation was cancelled")
+           )
+
+    refute Failure.unrelated_to_dependency?(Map.put(grpc.(1), :message, "by a proxy"))
+    refute Failure.unrelated_to_dependency?([:improper | :list])
   end
 
   test "a malformed response is a failure" do
@@ -44,7 +47,7 @@ defmodule Brama.FailureTest do
       :gen_tcp.send(socket, answer)
       :gen_tcp.close(socket)
       assert {:error, error} = Task.await(request, :infinity)
-      refute Failure.blameless?(error)
+      refute Failure.unrelated_to_dependency?(error)
     end
   end
 

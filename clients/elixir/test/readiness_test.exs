@@ -40,8 +40,8 @@ defmodule Brama.ReadinessTest do
     {:backoff, _cause, ends_at} = Gate.lookup({nil, "pay"}).readiness
     asked_at = Clock.now()
     {:ok, stranger} = Agent.start_link(fn -> Brama.acquire("pay") end)
-    assert {:error, %{retry_after: advice}} = Agent.get(stranger, & &1, :infinity)
-    assert :atomics.get(ends_at, 1) in (asked_at + advice)..(Clock.now() + advice)
+    assert {:error, %{retry_after: retry_delay}} = Agent.get(stranger, & &1, :infinity)
+    assert :atomics.get(ends_at, 1) in (asked_at + retry_delay)..(Clock.now() + retry_delay)
 
     :atomics.put(ends_at, 1, Clock.deadline(3_600_000))
     waits = start_waits(3)

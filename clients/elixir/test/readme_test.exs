@@ -11,8 +11,8 @@ defmodule Brama.ReadmeTest do
     File.mkdir_p!("#{app}/lib")
     File.mkdir_p!("#{app}/config")
     File.cp!("test/support/jason.ex", "#{app}/lib/jason.ex")
-    patient = "config :brama, acquire_timeout: 30_000, unreachable_after: 30_000"
-    File.write!("#{app}/config/config.exs", "import Config\n" <> patient)
+    long_timeouts = "config :brama, acquire_timeout: 30_000, unreachable_after: 30_000"
+    File.write!("#{app}/config/config.exs", "import Config\n" <> long_timeouts)
 
     File.write!("#{app}/mix.exs", """
     defmodule App.MixProject do

@@ -85,7 +85,7 @@ class Driver:
 
     def create(self, **settings: Any) -> None:
         os.environ.setdefault("BRAMA_REASONS", "text")  # The scenarios look for the text of `error`.
-        self._patience: float = settings.get("acquire_timeout_ms", 1000) / 1000
+        self._acquire_timeout: float = settings.get("acquire_timeout_ms", 1000) / 1000
         self._client: brama.Client = brama.Client(
             timeout=30,
             on_call=lambda _circuit, outcome, _duration: self._outcomes.update([outcome]),
@@ -97,10 +97,10 @@ class Driver:
         circuit = self._circuit(name, brama.Policy(**in_seconds(policy)), follow_deployment=follow_deployment)
         if follow_deployment:
             return None  # As in most programs, the first call registers it.
-        deadline = time.monotonic() + min(self._patience, 10)
+        deadline = time.monotonic() + min(self._acquire_timeout, 10)
         while time.monotonic() < deadline:
             try:
-                return circuit.register(timeout=min(self._patience, 2))
+                return circuit.register(timeout=min(self._acquire_timeout, 2))
             except brama.ClusterError as error:
                 if not error.temporary:
                     raise

@@ -180,7 +180,7 @@ def test_a_repeated_rejection_equals_the_first_and_ends_with_its_cause(style: st
     now += 2
     assert gate.refusal
     assert rejection() == rejection() == (cause, "a", "open", "down", 6)
-    now += 6  # The half-open view is late, so the advice applies.
+    now += 6  # The half-open view is late, so the retry delay applies.
     assert rejection()[-1] == pytest.approx(0.625, abs=0.125)
     show({"admit": "none", "reason": "other"} | mode)
     assert rejection() == rejection() == (cause, "a", "open", "other", None)

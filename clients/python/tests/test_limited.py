@@ -1,4 +1,4 @@
-"""What a limited circuit advises, and for how long an outer call shares its slot."""
+"""What a limited circuit gives as its retry delay, and for how long an outer call shares its slot."""
 
 from math import inf
 
@@ -23,15 +23,15 @@ def test_rejections_get_one_time_after_the_other(brama_client: Client) -> None:
     circuit, now, draw = brama_client.circuit("pay"), 0.0, 0.5
     shared = circuit._gate().shared
     shared.now, shared.random = lambda: now, lambda: draw
-    advice = circuit.with_fallback(lambda rejected: rejected.retry_after)(float)
+    retry_delay = circuit.with_fallback(lambda rejected: rejected.retry_after)(float)
     rejection: Json = {"retry_after_ms": 1000, "spacing_ms": 2000, "max_backlog_ms": 5000}
     show(circuit, **SHED, rejection=rejection)
-    assert [advice() for _ in range(5)] == [1, 3, 5, 1, 3]
+    assert [retry_delay() for _ in range(5)] == [1, 3, 5, 1, 3]
     now, draw = 1, 0
     show(circuit, **SHED, rejection=rejection, generation=2)
-    assert advice() == 3.5
+    assert retry_delay() == 3.5
     show(circuit, **SHED, rejection={"retry_after_ms": 1000})
-    assert [advice(), advice()] == [1, 1]
+    assert [retry_delay(), retry_delay()] == [1, 1]
     assert passes(show(circuit))
 
 

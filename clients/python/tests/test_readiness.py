@@ -82,10 +82,10 @@ def test_the_end_of_a_probe_ends_the_backoff(circuit: Circuit, fails: bool, afte
     assert circuit.ready_in() == after
 
 
-@pytest.mark.parametrize(("advice_ms", "backoff"), [(10, 0.5), (3000, 3), (60_000, 5)])
-def test_each_rejection_of_a_stop_begins_a_backoff(circuit: Circuit, advice_ms: int, backoff: float) -> None:
+@pytest.mark.parametrize(("delay_ms", "backoff"), [(10, 0.5), (3000, 3), (60_000, 5)])
+def test_each_rejection_of_a_stop_begins_a_backoff(circuit: Circuit, delay_ms: int, backoff: float) -> None:
     clock = Clock(circuit)
-    show(circuit, stop := STOP | {"rejection": {"down": True, "retry_after_ms": advice_ms}})
+    show(circuit, stop := STOP | {"rejection": {"down": True, "retry_after_ms": delay_ms}})
     for _ in range(2):
         assert circuit.ready_in() == 0
         reject(circuit)

@@ -2,7 +2,7 @@ defmodule Brama.Log do
   @moduledoc false
   # The lines of the client in the log. An equal warning is logged once a minute.
   #
-  # The module belongs to the room `base`. Its name is public, because it is in the lines' metadata.
+  # The module belongs to the layer `base`. Its name is public, because log metadata contain it.
 
   require Logger
 

@@ -49,13 +49,13 @@ defmodule Brama.TestNode do
     _ = Application.stop(:brama)
     for {key, _} <- Application.get_all_env(:brama), do: Application.delete_env(:brama, key)
 
-    patient = [
+    long_timeouts = [
       timeout: @longest_wait,
       acquire_timeout: @longest_wait,
       unreachable_after: @longest_wait
     ]
 
-    base = %{standalone: [standalone: true], cluster: settings() ++ patient, unset: []}
+    base = %{standalone: [standalone: true], cluster: settings() ++ long_timeouts, unset: []}
     Application.put_all_env(brama: Keyword.merge(base[mode], config))
     Application.ensure_all_started(:brama)
   end

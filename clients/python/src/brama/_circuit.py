@@ -14,7 +14,7 @@ from ._admission.gate import Gate, Lease
 from ._api import commands, ready
 from ._api.attempt import Attempt, caller_of, waiting
 from ._api.decorator import decorate, run
-from ._api.later import run_async
+from ._api.lazy_results import run_async
 from ._api.waits import Wakeup
 from ._base.wire import Json
 from ._errors import ConfigError

@@ -176,7 +176,7 @@ class Client:
         full_name = ({} if scope is None else {"scope": scope}) | {"identifier": name}
         for part in full_name.values():
             if not isinstance(part, str) or CONTROL.search(part) or not 0 < len(part.encode()) <= 255:
-                raise ConfigError(f"{part!r} must be a text of 1 to 255 bytes without control characters")
+                raise ConfigError(f"{part!r} must be a string of 1 to 255 bytes without control characters")
         texts = {str(key): str(value) for key, value in (metadata or {}).items()}
         sizes = [len(text.encode(errors="replace")) for entry in texts.items() for text in entry]
         if len(texts) > _MAX_METADATA_ENTRIES or max(sizes, default=0) > _MAX_METADATA_BYTES:

@@ -10,7 +10,7 @@ from typing import Any
 from ._api.adapters import Upload, classify_headers
 from ._api.attempt import Attempt
 from ._api.decorator import run_part
-from ._api.later import Owner, run_async
+from ._api.lazy_results import Owner, run_async
 from ._api.redirects import admit_after_redirect, note_redirect
 from ._circuit import Circuit
 from ._errors import Rejected, convert_rejection

@@ -9,7 +9,7 @@ from requests.adapters import BaseAdapter, HTTPAdapter
 
 from ._api.adapters import Upload, classify_headers
 from ._api.decorator import run_part
-from ._api.later import Owner
+from ._api.lazy_results import Owner
 from ._api.redirects import admit_after_redirect, note_redirect
 from ._circuit import Circuit
 from ._errors import Rejected, convert_rejection

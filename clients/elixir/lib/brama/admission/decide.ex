@@ -9,9 +9,9 @@ defmodule Brama.Admission.Decide do
   # cluster, as `id`.
 
   alias Brama.Permit
-  alias Brama.Admission.{Advice, Gate, HeardMode, Load, Permits, Probes, Reasons}
+  alias Brama.Admission.{RetryDelay, Gate, LastKnownMode, Load, Permits, Probes, Reasons}
   alias Brama.Admission.{Recorder, Running, Siblings, SlotOwner, State, Throttle, View}
-  alias Brama.Admission.Advice.Backlog
+  alias Brama.Admission.RetryDelay.Backlog
   alias Brama.Admission.Readiness.Waiters
   alias Brama.Admission.Siblings.Cancellations
   alias Brama.Base.{Clock, Settings}
@@ -27,7 +27,11 @@ defmodule Brama.Admission.Decide do
   #   - `ended`: the number of the probe's outcome, for whose answer the siblings wait.
   defstruct [:waiting, :asking, :granted, :pause, :siblings_wait_in, :ended] ++
               [:asked_at, :unanswered_at, :ask_at, :backlog, siblings: %{}, waiters: %Waiters{}] ++
-              [heard: %HeardMode{}, advice: %Advice{}, cancellations: %Cancellations{}]
+              [
+                last_known_mode: %LastKnownMode{},
+                retry_delay: %RetryDelay{},
+                cancellations: %Cancellations{}
+              ]
 
   @type t :: %__MODULE__{}
 
@@ -70,7 +74,7 @@ defmodule Brama.Admission.Decide do
     deadline = deadline(caller, decision)
     remind(key, deadline)
 
-    if decision in [:missing, :stale], do: circuit.link.hurry(deadline - caller.since)
+    if decision in [:missing, :stale], do: circuit.link.need_view_within(deadline - caller.since)
     circuit = if decision == :missing, do: State.register(circuit), else: circuit
     update_in(circuit.admission.waiting, &:gb_trees.insert(key, caller, &1))
   end
@@ -126,7 +130,7 @@ defmodule Brama.Admission.Decide do
         |> admit(caller, [monitor: monitor] ++ @beside_probe)
 
       Clock.passed?(caller.gives_up_at) ->
-        advise(without, caller, 0)
+        reject_with_delay(without, caller, 0)
 
       true ->
         circuit
@@ -139,12 +143,12 @@ defmodule Brama.Admission.Decide do
     with {caller, rest} <- :gb_trees.take_any(key, circuit.admission.waiting),
          deadline when deadline != nil <- deadline(caller, decision) do
       if Clock.passed?(deadline) do
-        # Without a view, a heard mode decides.
+        # Without a view, a last known mode decides.
         circuit = if decision in [:missing, :stale], do: State.end_wait(circuit), else: circuit
         circuit = Recorder.publish(put_in(circuit.admission.waiting, rest))
 
         cond do
-          circuit.gate.admit in [:all, :none] and State.heard_mode(circuit) != nil ->
+          circuit.gate.admit in [:all, :none] and State.last_known_mode(circuit) != nil ->
             decide(circuit, circuit.gate.admit, caller)
 
           decision in [:missing, :stale] and State.admits_alone?(circuit) ->
@@ -155,7 +159,7 @@ defmodule Brama.Admission.Decide do
 
           # In a half-open circuit, the hold waits for the answer to the report of a probe.
           decision == :hold and circuit.view.admit == :ask ->
-            advise(circuit, caller, 0)
+            reject_with_delay(circuit, caller, 0)
 
           true ->
             reject(circuit, caller, @retry_soon)
@@ -168,15 +172,18 @@ defmodule Brama.Admission.Decide do
     end
   end
 
-  @doc "Resets `advice` and `cancellations` by the gate, which must be up to date."
+  @doc "Resets `retry_delay` and `cancellations` by the gate, which must be up to date."
   @spec follow_gate(State.t()) :: State.t()
   def follow_gate(%{gate: gate, admission: admission} = circuit) do
     cond do
       gate.admit in [:all, :share] ->
-        %{circuit | admission: %{admission | advice: %Advice{}, cancellations: %Cancellations{}}}
+        %{
+          circuit
+          | admission: %{admission | retry_delay: %RetryDelay{}, cancellations: %Cancellations{}}
+        }
 
       gate.admit == :none and not Clock.passed?(gate.retry_at) ->
-        put_in(circuit.admission.advice, %Advice{})
+        put_in(circuit.admission.retry_delay, %RetryDelay{})
 
       true ->
         circuit
@@ -256,7 +263,7 @@ defmodule Brama.Admission.Decide do
   defp decide(circuit, :none, caller) do
     case Clock.left(circuit.gate.retry_at) do
       # The open period has passed, but the next view has not come.
-      0 -> advise(circuit, caller, 0)
+      0 -> reject_with_delay(circuit, caller, 0)
       left -> reject(circuit, caller, left)
     end
   end
@@ -339,15 +346,18 @@ defmodule Brama.Admission.Decide do
     else
       # A rejection that a fallback answers cancels nothing, so it gets no time.
       at = if not (permit.fallback and caller.via == :call), do: Clock.now()
-      circuit |> Siblings.note_rejection(caller, at) |> advise(caller, pause)
+      circuit |> Siblings.note_rejection(caller, at) |> reject_with_delay(caller, pause)
     end
   end
 
-  # `Brama.available?/2` returns no time to retry, so its rejection leaves `advice` as it is.
-  defp advise(circuit, %{via: :available} = caller, pause), do: reject(circuit, caller, pause)
+  # `Brama.available?/2` returns no time to retry, so its rejection leaves `retry_delay` as it is.
+  defp reject_with_delay(circuit, %{via: :available} = caller, pause),
+    do: reject(circuit, caller, pause)
 
-  defp advise(circuit, caller, pause) do
-    {time, circuit} = get_and_update_in(circuit.admission.advice, &Advice.next(&1, Clock.now()))
+  defp reject_with_delay(circuit, caller, pause) do
+    {time, circuit} =
+      get_and_update_in(circuit.admission.retry_delay, &RetryDelay.next(&1, Clock.now()))
+
     reject(circuit, caller, max(time, pause))
   end
 

@@ -11,7 +11,7 @@ defmodule Brama.Admission.Gate do
   # Callers ask the process unless `admit` is `:all` or `:none`, and also in these cases:
   #   - `tracks?/2`, `probing` or `throttled` is true.
   #   - `pause` is not the last pause of the VM.
-  #   - They would reject a call at `counts_at` or later, which the own breaker must count.
+  #   - They would reject a call at `counts_at` or later, which the shadow breaker must count.
   #
   # Each call copies the gate, so `status` has the term of an error only while all calls are
   # rejected.

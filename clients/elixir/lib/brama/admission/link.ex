@@ -15,7 +15,7 @@ defmodule Brama.Admission.Link do
   @callback down?() :: boolean()
 
   @doc "Whether the client is in touch with a node without a quorum."
-  @callback hears_modes?() :: boolean()
+  @callback can_learn_modes?() :: boolean()
 
   @doc "The ids under which this VM has lately sent reports. A suspension names one of them."
   @callback sessions() :: [String.t()]
@@ -26,11 +26,11 @@ defmodule Brama.Admission.Link do
   @doc "The time between two regular reports."
   @callback report_interval() :: pos_integer()
 
-  @doc "The time that a crowded node adds to the client's timeouts for the cluster."
+  @doc "The time that a busy node adds to the client's timeouts for the cluster."
   @callback extra_wait() :: non_neg_integer()
 
-  @doc "A call waits for a view for the given time, so the node search must hurry."
-  @callback hurry(non_neg_integer()) :: term()
+  @doc "A call waits this long for a view, so the node search must give up on silent nodes sooner."
+  @callback need_view_within(non_neg_integer()) :: term()
 
   @doc "Asks for an early report of the calling circuit. A node may delay one that is not urgent."
   @callback report_due(urgent? :: boolean()) :: term()

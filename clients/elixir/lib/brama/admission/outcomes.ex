@@ -21,7 +21,7 @@ defmodule Brama.Admission.Outcomes do
   @max_items 128
   # From this number of items on, an outcome joins the last item of its generation whatever its
   # rule.
-  @crowded 64
+  @merge_from 64
   # A `Brama.Outcome.Reason` holds an error of any size, so only so many items keep theirs.
   @max_errors 8
   # An item has at most so many classes, and so many statuses of client errors.
@@ -57,7 +57,7 @@ defmodule Brama.Admission.Outcomes do
     last = if last && last.count + outcome.count <= @max_count, do: last
 
     cond do
-      last && (count >= @crowded or (last.began > cutoff and continues?(last, outcome, view))) ->
+      last && (count >= @merge_from or (last.began > cutoff and continues?(last, outcome, view))) ->
         %{outcomes | items: newer ++ [append(last, outcome) | tl(older)]}
 
       count < @max_items ->

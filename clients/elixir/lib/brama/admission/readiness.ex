@@ -55,7 +55,7 @@ defmodule Brama.Admission.Readiness do
   defp pause(%{view: view, breaker: breaker} = circuit, :none) do
     cond do
       State.cause(circuit, :none) == :forced ->
-        {:view, (State.heard_mode(circuit) || view.mode).until}
+        {:view, (State.last_known_mode(circuit) || view.mode).until}
 
       breaker == nil ->
         {:view, view.retry_at}

@@ -7,7 +7,7 @@ defmodule Brama.Admission.Recorder do
 
   alias Brama.{Log, Outcome}
   alias Brama.Admission.{Events, Gate, Load, OfflineBreaker, OfflineCalls, Outcomes}
-  alias Brama.Admission.{OwnBreaker, Probes, Readiness, State, Unanswered, View, Window}
+  alias Brama.Admission.{ShadowBreaker, Probes, Readiness, State, Unanswered, View, Window}
   alias Brama.Admission.WorkQueue
   alias Brama.Base.{Clock, Name, Settings, Telemetry}
 
@@ -25,7 +25,7 @@ defmodule Brama.Admission.Recorder do
     :repeats,
     :load,
     outcomes: %Outcomes{},
-    own: %OwnBreaker{},
+    shadow_breaker: %ShadowBreaker{},
     offline: %OfflineCalls{},
     unanswered: %Unanswered{},
     # The calls of this VM in the current generation, for a policy with a rate.
@@ -54,7 +54,11 @@ defmodule Brama.Admission.Recorder do
   @doc "Records the failures of the fast path, and what callers have counted at the gate."
   @spec collect(State.t()) :: State.t()
   def collect(%{reports: %{repeats: %{} = repeats}} = circuit),
-    do: put_in(circuit.reports.repeats, nil) |> follow_own(repeats) |> store(repeats) |> collect()
+    do:
+      put_in(circuit.reports.repeats, nil)
+      |> follow_shadow(repeats)
+      |> store(repeats)
+      |> collect()
 
   def collect(%{gate: gate} = circuit),
     do:
@@ -99,7 +103,9 @@ defmodule Brama.Admission.Recorder do
           status_rules: State.status_rules(circuit),
           retry_at: State.retry_at(circuit),
           counts_at:
-            if(admit == :none and counts_rejection?(circuit), do: circuit.reports.own.probe_at)
+            if(admit == :none and counts_rejection?(circuit),
+              do: circuit.reports.shadow_breaker.probe_at
+            )
       }
 
       gate = %{gate | slow_ms: view.slow_ms, every_ms: view.report["every_ms"]}
@@ -285,7 +291,7 @@ defmodule Brama.Admission.Recorder do
     # The generation of a replaced cluster means nothing, so such a call counts in the totals only.
     generation = if cluster_id in [nil, circuit.cluster_id], do: generation, else: 0
     outcome = %{outcome | generation: generation, sampled: outcome.count}
-    circuit = follow_own(%{circuit | active_at: Clock.now()}, outcome)
+    circuit = follow_shadow(%{circuit | active_at: Clock.now()}, outcome)
 
     local_probe? =
       match?(%{state: :half_open, generation: ^local_generation}, circuit.breaker) and
@@ -333,42 +339,51 @@ defmodule Brama.Admission.Recorder do
        do:
          circuit.breaker
          |> OfflineBreaker.record(outcome)
-         |> OfflineBreaker.open(own_period(circuit))
+         |> OfflineBreaker.open(shadow_period(circuit))
 
   defp record_locally(circuit, outcome), do: OfflineBreaker.record(circuit.breaker, outcome)
 
-  @doc "The length of an open period that begins now, as the own breaker says."
-  @spec own_period(State.t()) :: non_neg_integer() | :never
-  def own_period(circuit),
-    do: OwnBreaker.period(circuit.reports.own, circuit.view.offline, Clock.now())
+  @doc "The length of an open period that begins now, as the shadow breaker says."
+  @spec shadow_period(State.t()) :: non_neg_integer() | :never
+  def shadow_period(circuit),
+    do: ShadowBreaker.period(circuit.reports.shadow_breaker, circuit.view.offline, Clock.now())
 
-  @spec open_own(State.t()) :: State.t()
-  def open_own(circuit),
-    do: update_in(circuit.reports.own, &OwnBreaker.open(&1, circuit.view.offline, Clock.now()))
+  @spec open_shadow(State.t()) :: State.t()
+  def open_shadow(circuit),
+    do:
+      update_in(
+        circuit.reports.shadow_breaker,
+        &ShadowBreaker.open(&1, circuit.view.offline, Clock.now())
+      )
 
-  @doc "Counts a rejected call for the own breaker, unless a mode, shedding or a ramp is the cause."
+  @doc "Counts a rejected call for the shadow breaker, unless a mode, shedding or a ramp is the cause."
   @spec count_rejection(State.t()) :: State.t()
   def count_rejection(circuit) do
     if circuit.gate.admit != :share and counts_rejection?(circuit),
-      do: add_own(circuit, :rejected, 1),
+      do: add_shadow(circuit, :rejected, 1),
       else: circuit
   end
 
   defp counts_rejection?(%{view: view} = circuit),
-    do: view.admit != :missing and view.mode == nil and State.heard_mode(circuit) == nil
+    do: view.admit != :missing and view.mode == nil and State.last_known_mode(circuit) == nil
 
-  # Without a view, the own breaker has no rules.
-  defp follow_own(%{view: %{admit: :missing}} = circuit, _outcome), do: circuit
-  defp follow_own(circuit, %{kind: :successes}), do: put_in(circuit.reports.own, %OwnBreaker{})
+  # Without a view, the shadow breaker has no rules.
+  defp follow_shadow(%{view: %{admit: :missing}} = circuit, _outcome), do: circuit
 
-  defp follow_own(circuit, %{kind: :failures, wrong: false, count: count}),
-    do: add_own(circuit, :failures, count)
+  defp follow_shadow(circuit, %{kind: :successes}),
+    do: put_in(circuit.reports.shadow_breaker, %ShadowBreaker{})
 
-  defp follow_own(circuit, _outcome), do: circuit
+  defp follow_shadow(circuit, %{kind: :failures, wrong: false, count: count}),
+    do: add_shadow(circuit, :failures, count)
 
-  defp add_own(%{view: view} = circuit, kind, calls),
+  defp follow_shadow(circuit, _outcome), do: circuit
+
+  defp add_shadow(%{view: view} = circuit, kind, calls),
     do:
-      update_in(circuit.reports.own, &OwnBreaker.add(&1, kind, calls, view.offline, Clock.now()))
+      update_in(
+        circuit.reports.shadow_breaker,
+        &ShadowBreaker.add(&1, kind, calls, view.offline, Clock.now())
+      )
 
   # Stores an outcome for the next report, and begins the hold or the early report that it needs.
   defp enqueue(%{view: view} = circuit, outcome) do
@@ -516,7 +531,7 @@ defmodule Brama.Admission.Recorder do
       limit && !reports.hold && max(count + 1, known) >= limit ->
         # Failures that come this fast are no coincidence, so all count as sampled.
         burst? = count + 1 == limit and Clock.now() - since <= limit * (report["burst_ms"] || 0)
-        circuit = if count + 1 >= limit, do: open_own(circuit), else: circuit
+        circuit = if count + 1 >= limit, do: open_shadow(circuit), else: circuit
         {hold(circuit), if(burst?, do: %{outcome | sampled: unsampled + 1}, else: outcome)}
 
       report["retry_after"] && outcome.details[:retry_after_ms] ->
@@ -547,8 +562,12 @@ defmodule Brama.Admission.Recorder do
   @doc "Forgets the calls of the last generation."
   @spec restart(State.t()) :: State.t()
   def restart(%{reports: reports} = circuit) do
-    own = if circuit.view.admit == :all, do: %OwnBreaker{}, else: reports.own
-    end_hold(%{circuit | reports: %{reports | window: %{}, rate_reported_until: nil, own: own}})
+    shadow = if circuit.view.admit == :all, do: %ShadowBreaker{}, else: reports.shadow_breaker
+
+    end_hold(%{
+      circuit
+      | reports: %{reports | window: %{}, rate_reported_until: nil, shadow_breaker: shadow}
+    })
   end
 
   @doc "Drops the outcomes that wait, and counts them."

@@ -7,7 +7,7 @@ defmodule Brama.Admission.State do
   # the messages of the cluster, and the offline breaker.
 
   alias Brama.{Log, Outcome, Policy, Status}
-  alias Brama.Admission.{Backup, Decide, Events, Gate, HeardMode, Load, OfflineBreaker}
+  alias Brama.Admission.{Backup, Decide, Events, Gate, LastKnownMode, Load, OfflineBreaker}
   alias Brama.Admission.{OfflineCalls, Permits, Reasons, Recorder, Registration, Running, View}
   alias Brama.Admission.Throttle
   alias Brama.Base.{Clock, Name, Settings, Stalls, Text}
@@ -103,8 +103,10 @@ defmodule Brama.Admission.State do
   # A circuit can begin offline while a node without a quorum is in reach. Its first calls then wait
   # until that node has told whether a mode applies.
   defp await_mode(circuit) do
-    wait = if circuit.offline and circuit.link.hears_modes?(), do: Settings.get().acquire_timeout
-    put_in(circuit.admission.heard.awaited_until, Clock.deadline(wait))
+    wait =
+      if circuit.offline and circuit.link.can_learn_modes?(), do: Settings.get().acquire_timeout
+
+    put_in(circuit.admission.last_known_mode.awaited_until, Clock.deadline(wait))
   end
 
   @spec backup(t()) :: Backup.t()
@@ -178,10 +180,11 @@ defmodule Brama.Admission.State do
     %{name: Name.to_wire(circuit.name), seen: circuit.seen, tag: tag, register: register}
   end
 
-  # Only a view ends a heard mode, or lets the client report its offline probes.
+  # Only a view ends a last known mode, or lets the client report its offline probes.
   defp needs_view?(circuit),
     do:
-      circuit.admission.heard.revision != nil or not OfflineCalls.empty?(circuit.reports.offline)
+      circuit.admission.last_known_mode.revision != nil or
+        not OfflineCalls.empty?(circuit.reports.offline)
 
   @doc """
   The *epoch* names the cluster, its generation, and that of the offline breaker. A call remembers
@@ -198,10 +201,13 @@ defmodule Brama.Admission.State do
   checks in `Brama.Admission.Decide`.
   """
   @spec decision(t()) :: :all | :none | :ask | :share | :hold | :stale | :missing | :local_probe
-  # 2. View. Calls wait while a node without a quorum may still tell a mode. A heard mode then
+  # 2. View. Calls wait while a node without a quorum may still tell a mode. A last known mode then
   # decides in place of the view.
-  def decision(%{admission: %{heard: %{awaited_until: until}}}) when until != nil, do: :stale
-  def decision(%{admission: %{heard: %{obeyed: true, mode: %{admit: admit}}}}), do: admit
+  def decision(%{admission: %{last_known_mode: %{awaited_until: until}}}) when until != nil,
+    do: :stale
+
+  def decision(%{admission: %{last_known_mode: %{obeyed: true, mode: %{admit: admit}}}}),
+    do: admit
 
   def decision(%{breaker: nil, view: view} = circuit) do
     cond do
@@ -210,7 +216,7 @@ defmodule Brama.Admission.State do
       # 4. Hold.
       circuit.reports.hold -> :hold
       # 10. Admit, if nodes without a quorum have said that the mode of the view has ended.
-      view.mode != nil and circuit.admission.heard.obeyed -> :all
+      view.mode != nil and circuit.admission.last_known_mode.obeyed -> :all
       # 7. Shedding and its limit, or 8. Ramp.
       view.admit == :all and (view.limit != nil or View.admitted_share(view) < 1) -> :share
       # 2. View (`:missing`), 5. Open, 6. Half-open, or 9. Throttle and 10. Admit.
@@ -235,7 +241,7 @@ defmodule Brama.Admission.State do
   @spec throttles?(t()) :: boolean()
   def throttles?(circuit) do
     Throttle.on?(circuit.reports.unanswered.throttle) and Settings.get().on_unreachable != :allow and
-      !mode?(circuit) and heard_mode(circuit) == nil
+      !mode?(circuit) and last_known_mode(circuit) == nil
   end
 
   @doc "The setting `on_unreachable`, or `nil` for a client that is only suspended."
@@ -254,7 +260,7 @@ defmodule Brama.Admission.State do
 
   def cause(circuit, decision) do
     cond do
-      heard_mode(circuit) -> :forced
+      last_known_mode(circuit) -> :forced
       circuit.view.mode && (circuit.breaker == nil or mode?(circuit)) -> :forced
       circuit.local == :suspended -> :suspended
       circuit.local not in [nil, :standalone] -> :offline
@@ -276,7 +282,7 @@ defmodule Brama.Admission.State do
   def admits_alone?(circuit), do: decision(follow_view(%{circuit | offline: true})) == :all
 
   @spec retry_at(t()) :: Clock.deadline()
-  def retry_at(%{admission: %{heard: %{obeyed: true, mode: %{retry_at: at}}}}), do: at
+  def retry_at(%{admission: %{last_known_mode: %{obeyed: true, mode: %{retry_at: at}}}}), do: at
 
   def retry_at(circuit) do
     if circuit.breaker && not mode?(circuit),
@@ -294,7 +300,7 @@ defmodule Brama.Admission.State do
   @spec public_status(t(), atom()) :: Status.t()
   def public_status(circuit, admit) do
     own = status(circuit)
-    known = Reasons.find(circuit.reasons, (heard_mode(circuit) || circuit.status).reason)
+    known = Reasons.find(circuit.reasons, (last_known_mode(circuit) || circuit.status).reason)
 
     cond do
       # An atom is small, so it can always stay. `reason_text` is the reason as text.
@@ -312,8 +318,10 @@ defmodule Brama.Admission.State do
     end
   end
 
-  defp status_with_text(%{admission: %{heard: %{obeyed: true, mode: %{} = mode}}} = circuit),
-    do: %{circuit.status | state: mode.state, reason: mode.reason}
+  defp status_with_text(
+         %{admission: %{last_known_mode: %{obeyed: true, mode: %{} = mode}}} = circuit
+       ),
+       do: %{circuit.status | state: mode.state, reason: mode.reason}
 
   defp status_with_text(%{breaker: breaker, status: status} = circuit) do
     if breaker && not mode?(circuit) do
@@ -414,38 +422,44 @@ defmodule Brama.Admission.State do
   defp classes(circuit), do: circuit.view.classes
 
   @doc "The mode of a node without a quorum, while that decides."
-  @spec heard_mode(t()) :: map() | nil
-  def heard_mode(%{admission: %{heard: heard}}), do: if(heard.obeyed, do: heard.mode)
+  @spec last_known_mode(t()) :: map() | nil
+  def last_known_mode(%{admission: %{last_known_mode: known}}),
+    do: if(known.obeyed, do: known.mode)
 
   @doc "Whether the offline breaker decides because the cluster cannot."
   @spec cut_off?(t()) :: boolean()
   def cut_off?(circuit) do
     (circuit.offline or circuit.local == :unanswered) and circuit.local != :suspended and
-      not mode?(circuit) and heard_mode(circuit) == nil
+      not mode?(circuit) and last_known_mode(circuit) == nil
   end
 
   # Whether the mode of the view applies.
-  defp mode?(%{admission: %{heard: %{obeyed: true}}}), do: false
+  defp mode?(%{admission: %{last_known_mode: %{obeyed: true}}}), do: false
   defp mode?(%{view: %{mode: mode}}), do: mode != nil and not Clock.passed?(mode.until)
 
   # Time
 
   @doc "Applies the deadlines that have passed."
   @spec advance(t()) :: t()
-  def advance(%{admission: %{heard: %{revision: nil, awaited_until: nil}}} = circuit),
+  def advance(%{admission: %{last_known_mode: %{revision: nil, awaited_until: nil}}} = circuit),
     do: expire(circuit)
 
   def advance(circuit) do
     circuit = expire(circuit)
-    heard = HeardMode.advance(circuit.admission.heard)
-    # No node with a quorum decides about this circuit, so a heard mode does.
+    known = LastKnownMode.advance(circuit.admission.last_known_mode)
+    # No node with a quorum decides about this circuit, so a last known mode does.
     alone? = circuit.offline or circuit.local == :missing
-    put_in(circuit.admission.heard, if(alone?, do: HeardMode.obey(heard), else: heard))
+
+    put_in(
+      circuit.admission.last_known_mode,
+      if(alone?, do: LastKnownMode.obey(known), else: known)
+    )
   end
 
   @doc "A wait for a view has run out, so the newest known mode decides."
   @spec end_wait(t()) :: t()
-  def end_wait(circuit), do: update_in(circuit.admission.heard, &HeardMode.surveyed/1)
+  def end_wait(circuit),
+    do: update_in(circuit.admission.last_known_mode, &LastKnownMode.surveyed/1)
 
   defp expire(%{breaker: nil} = circuit) do
     cond do
@@ -456,7 +470,7 @@ defmodule Brama.Admission.State do
         decide_locally(circuit, :missing)
 
       over?(circuit, circuit.reports.hold[:until]) ->
-        open_locally(circuit, :hold, Recorder.own_period(circuit))
+        open_locally(circuit, :hold, Recorder.shadow_period(circuit))
 
       # With an open period of 0, the breaker admits a probe at once.
       Clock.passed?(circuit.admission.unanswered_at) ->
@@ -539,10 +553,14 @@ defmodule Brama.Admission.State do
   end
 
   @doc "Takes the mode from a view of a node without a quorum."
-  @spec hear(t(), String.t(), map()) :: t()
-  def hear(circuit, cluster_id, wire) do
+  @spec note_mode(t(), String.t(), map()) :: t()
+  def note_mode(circuit, cluster_id, wire) do
     if circuit.cluster_id in [nil, cluster_id] and wire["error"] == nil,
-      do: update_in(circuit.admission.heard, &HeardMode.hear(&1, cluster_id, wire, circuit.view)),
+      do:
+        update_in(
+          circuit.admission.last_known_mode,
+          &LastKnownMode.note_mode(&1, cluster_id, wire, circuit.view)
+        ),
       else: circuit
   end
 
@@ -565,10 +583,13 @@ defmodule Brama.Admission.State do
     if streamed?, do: Recorder.obey_stream(%{circuit | watched: true}), else: circuit
   end
 
-  # A view has come. It ends the heard mode, and the calls seen offline can now be reported.
+  # A view has come. It ends the last known mode, and the calls seen offline can now be reported.
   defp reconcile(circuit) do
     circuit =
-      update_in(circuit.admission.heard, &HeardMode.replace(&1, circuit.cluster_id, circuit.view))
+      update_in(
+        circuit.admission.last_known_mode,
+        &LastKnownMode.replace(&1, circuit.cluster_id, circuit.view)
+      )
 
     # A view does not show that the requests for permits work again.
     if circuit.local == :unanswered and not circuit.offline,
@@ -676,7 +697,7 @@ defmodule Brama.Admission.State do
          Enum.any?(circuit.link.sessions(), &(&1 in suspension["sessions"])) do
       %{circuit | suspension: suspension["revision"]}
       |> put_sent(suspension["reason"])
-      |> Recorder.open_own()
+      |> Recorder.open_shadow()
       |> open_locally(:suspended, suspension["remaining_ms"] || :never)
     else
       circuit
@@ -701,7 +722,7 @@ defmodule Brama.Admission.State do
         open_locally(circuit, :offline, 0)
 
       circuit.reports.hold ->
-        open_locally(circuit, :offline, Recorder.own_period(circuit))
+        open_locally(circuit, :offline, Recorder.shadow_period(circuit))
 
       view.mode[:state] == :open ->
         open_locally(circuit, :offline, nil)

@@ -79,7 +79,7 @@ defmodule Brama.Base.Settings do
   defp addresses(list), do: List.wrap(list)
 
   defp endpoint(address, _tls?) when not is_binary(address),
-    do: invalid!("endpoints must be texts, got #{inspect(address)}")
+    do: invalid!("endpoints must be strings, got #{inspect(address)}")
 
   defp endpoint(address, tls?) do
     case URI.new(if address =~ "://", do: address, else: "//" <> address) do

@@ -49,7 +49,7 @@ defmodule Brama.Outcome.Classifier do
     type = summary(error, found) || Text.type(error, class && Text.of(class))
     text = "the calling process has crashed: " <> type
 
-    if Failure.blameless?(error),
+    if Failure.unrelated_to_dependency?(error),
       do: ignored(error),
       else:
         text
@@ -85,7 +85,7 @@ defmodule Brama.Outcome.Classifier do
     named = named || choose(options, :classify, error)
     found = Facts.search(error)
 
-    if named == :ignore or (named == nil and Failure.blameless?(error)) or
+    if named == :ignore or (named == nil and Failure.unrelated_to_dependency?(error)) or
          (found[:status] == 503 and Facts.rejected_by_proxy?(error)) do
       ignored(error)
     else

@@ -50,8 +50,8 @@ defmodule Brama.Outcome.Failure do
   defp own_name(reason), do: if(is_atom(reason), do: [Text.of(reason, 64)], else: [])
 
   @doc "Whether the error is a cancellation, the caller's mistake, or a rejection in this VM."
-  @spec blameless?(term()) :: boolean()
-  def blameless?(error), do: mistake?(error) or rejected_by(error) != nil
+  @spec unrelated_to_dependency?(term()) :: boolean()
+  def unrelated_to_dependency?(error), do: mistake?(error) or rejected_by(error) != nil
 
   @doc "Whether the wait for a slot in a pool of Finch, poolboy or hackney has timed out."
   @spec pool_timeout?(term()) :: boolean()

@@ -8,7 +8,7 @@ defmodule Brama.Session.Circuit do
   use GenServer, restart: :temporary
 
   alias Brama.{Outcome, Status}
-  alias Brama.Admission.{Backup, Decide, Events, Gate, HeardMode, OfflineBreaker, Permits}
+  alias Brama.Admission.{Backup, Decide, Events, Gate, LastKnownMode, OfflineBreaker, Permits}
   alias Brama.Admission.{Reasons, Recorder, Registration, Running, Siblings, State, WorkQueue}
   alias Brama.Admission.Readiness.Waiters
   alias Brama.Admission.Recorder.Repeats
@@ -39,7 +39,7 @@ defmodule Brama.Session.Circuit do
     WorkQueue.put_interval(backup.name, nil)
     circuit = Recorder.publish(State.new(backup, CircuitLink))
     Watcher.refresh()
-    NodeSearch.hurry(Settings.get().acquire_timeout)
+    NodeSearch.need_view_within(Settings.get().acquire_timeout)
     {:ok, circuit, {:continue, restarted?}}
   end
 
@@ -211,9 +211,11 @@ defmodule Brama.Session.Circuit do
     do: circuit |> State.set_cluster(cluster_id) |> State.put_view(wire, source)
 
   defp info({:view_without_quorum, cluster_id, wire}, circuit),
-    do: State.hear(circuit, cluster_id, wire)
+    do: State.note_mode(circuit, cluster_id, wire)
 
-  defp info(:surveyed, circuit), do: update_in(circuit.admission.heard, &HeardMode.surveyed/1)
+  defp info(:surveyed, circuit),
+    do: update_in(circuit.admission.last_known_mode, &LastKnownMode.surveyed/1)
+
   defp info({:cluster, id}, circuit), do: State.set_cluster(circuit, id)
   defp info({:offline, offline}, circuit), do: State.set_offline(circuit, offline)
   defp info({:answered, mark, count}, circuit), do: Recorder.answered(circuit, mark, count)
@@ -283,7 +285,7 @@ defmodule Brama.Session.Circuit do
     next =
       Enum.min(
         [circuit.admission.granted[:until] | State.deadlines(circuit)] ++
-          HeardMode.deadlines(circuit.admission.heard) ++
+          LastKnownMode.deadlines(circuit.admission.last_known_mode) ++
           Enum.map(parked, & &1.until)
       )
 

@@ -16,7 +16,7 @@ defmodule Brama.Session.CircuitLink do
   def down?, do: Nodes.get(:down)
 
   @impl true
-  def hears_modes?, do: NodeSearch.hears_modes?()
+  def can_learn_modes?, do: NodeSearch.can_learn_modes?()
 
   @impl true
   def sessions, do: Cluster.get(:sessions)
@@ -31,7 +31,7 @@ defmodule Brama.Session.CircuitLink do
   def extra_wait, do: Nodes.get(:extra_wait)
 
   @impl true
-  def hurry(wait), do: NodeSearch.hurry(wait)
+  def need_view_within(wait), do: NodeSearch.need_view_within(wait)
 
   @impl true
   def report_due(urgent?), do: Reporter.due(self(), urgent?)

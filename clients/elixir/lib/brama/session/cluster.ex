@@ -13,7 +13,7 @@ defmodule Brama.Session.Cluster do
     :ets.new(__MODULE__, [:named_table, :public, read_concurrency: true])
     put(id: nil, offline: false, sessions: [], report_ms: 0, max_share: 1, keep_ms: 0)
 
-    # After the loss of a crowded node, reports that can wait do so until `reconnect_at`.
+    # After the loss of a busy node, reports that can wait do so until `reconnect_at`.
     # `in_flight` counts the outcomes of the batch that is on its way.
     put(reconnect_at: Clock.now(), in_flight: 0, dropped: 0)
 

@@ -29,8 +29,8 @@ defmodule Brama.Session.NodeSearch do
   def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: @name)
 
   @doc "A view is needed within so many milliseconds."
-  @spec hurry(non_neg_integer()) :: :ok
-  def hurry(wait), do: GenServer.cast(@name, {:hurry, wait})
+  @spec need_view_within(non_neg_integer()) :: :ok
+  def need_view_within(wait), do: GenServer.cast(@name, {:need_view_within, wait})
 
   @doc "The node with this number has said that it has no quorum."
   @spec no_quorum(non_neg_integer()) :: :ok
@@ -41,14 +41,14 @@ defmodule Brama.Session.NodeSearch do
   def review, do: GenServer.cast(@name, :review)
 
   @doc "Whether a node without a quorum would tell the mode of a new circuit."
-  @spec hears_modes?() :: boolean()
-  def hears_modes?, do: Cluster.get(:without_quorum) != [] and Process.whereis(@name) != nil
+  @spec can_learn_modes?() :: boolean()
+  def can_learn_modes?, do: Cluster.get(:without_quorum) != [] and Process.whereis(@name) != nil
 
   @impl true
   def init(nil), do: {:ok, %__MODULE__{}}
 
   @impl true
-  def handle_cast({:hurry, wait}, state) do
+  def handle_cast({:need_view_within, wait}, state) do
     longest = if urgent?(state), do: state.silence, else: @max_silence
     silence = wait |> div(3) |> min(longest) |> max(@min_silence)
     until = Clock.deadline(max(Settings.get().acquire_timeout, @interval))
@@ -111,7 +111,7 @@ defmodule Brama.Session.NodeSearch do
     end
   end
 
-  # The earliest plan stays, so that a crowd of calls causes few of them.
+  # The earliest plan stays, so that a burst of calls causes few of them.
   defp plan_in(state, delay) do
     at = Clock.deadline(delay)
 

@@ -17,7 +17,7 @@ defmodule Brama.Session.RejectionLog do
   @period 10_000
   @max_lines 20
 
-  defstruct circuits: %{}, room: @max_lines, begun: 0, ended: 0, timer: nil
+  defstruct circuits: %{}, lines_left: @max_lines, begun: 0, ended: 0, timer: nil
 
   @spec start_link(term()) :: GenServer.on_start()
   def start_link(_), do: GenServer.start_link(__MODULE__, %__MODULE__{}, name: @name)
@@ -89,19 +89,20 @@ defmodule Brama.Session.RejectionLog do
       not Clock.passed?(circuit.quiet_until) ->
         {circuit, log}
 
-      log.room > 0 ->
+      log.lines_left > 0 ->
         Log.write(:warning, "the circuit #{circuit.name} rejects calls #{why}")
-        {%{next | logged: :named}, %{log | room: log.room - 1}}
+        {%{next | logged: :named}, %{log | lines_left: log.lines_left - 1}}
 
       true ->
         {%{next | logged: :counted}, %{log | begun: log.begun + 1}}
     end
   end
 
-  # The end of a named circuit waits for room, so that its last line comes to be true.
-  defp write(%{why: nil, logged: :named} = circuit, %{room: room} = log) when room > 0 do
+  # The end of a named circuit waits for a free line, or its last one would be "rejects calls".
+  defp write(%{why: nil, logged: :named} = circuit, %{lines_left: lines_left} = log)
+       when lines_left > 0 do
     Log.write(:info, "the circuit #{circuit.name} admits calls again")
-    {%{circuit | logged: nil}, begin_period(%{log | room: room - 1})}
+    {%{circuit | logged: nil}, begin_period(%{log | lines_left: lines_left - 1})}
   end
 
   defp write(%{why: nil, logged: :counted} = circuit, log),

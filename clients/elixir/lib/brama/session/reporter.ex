@@ -83,7 +83,7 @@ defmodule Brama.Session.Reporter do
 
   defp wait(state), do: {:noreply, state, max(timeout(state), delay(state))}
 
-  # After the loss of a crowded node, reports wait until one of them cannot.
+  # After the loss of a busy node, reports wait until one of them cannot.
   defp delay(%{urgent: true}), do: 0
   defp delay(_state), do: Clock.left(Cluster.get(:reconnect_at))
 

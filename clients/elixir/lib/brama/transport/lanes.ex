@@ -1,7 +1,7 @@
 defmodule Brama.Transport.Lanes do
   @moduledoc false
   # Limits the requests that run at a time, and so the connections. Commands and permits have a
-  # queue each, so that a crowd of readers delays no probe.
+  # queue each, so that many readers delay no probe.
   use GenServer
 
   alias Brama.Base.Clock

@@ -30,7 +30,7 @@ defmodule Brama.Transport.Nodes do
     # The nodes are `down` if each is among those whose last attempt has `failed`.
     put(nodes: nil, node: 0, stream_node: nil, failed: [], down: false, last_error: nil)
 
-    # Each timeout gets `extra_wait` milliseconds in addition. That is 0 unless the node is crowded.
+    # Each timeout gets `extra_wait` milliseconds in addition. That is 0 unless the node is busy.
     put(extra_wait: 0)
   end
 

@@ -8,13 +8,13 @@ defmodule Brama.Transport.Requests do
 
   @attempt_timeout 2_000
   # From this `spread_ms` on, "Fleets of thousands" in docs/internals/protocol.md applies.
-  @crowded_spread 100
+  @busy_spread 100
   @quiet_failures 6
 
-  @doc "Takes the `spread_ms` of the node in use. A crowded node gets more time for each attempt."
+  @doc "Takes the `spread_ms` of the node in use. A busy node gets more time for each attempt."
   @spec set_spread(non_neg_integer()) :: true
   def set_spread(spread),
-    do: Nodes.put(extra_wait: if(spread >= @crowded_spread, do: 2 * spread, else: 0))
+    do: Nodes.put(extra_wait: if(spread >= @busy_spread, do: 2 * spread, else: 0))
 
   @doc "The milliseconds that one attempt may take."
   @spec attempt_timeout() :: pos_integer()
@@ -59,7 +59,7 @@ defmodule Brama.Transport.Requests do
     result = HTTP.request(Nodes.at(node, until), method, path, body, until)
 
     with {:error, error} <- complete(result, body) do
-      # An election, or the end of a short deadline, says nothing against a crowded node. If all
+      # An election, or the end of a short deadline, says nothing against a busy node. If all
       # its clients left it, they would overload the next one.
       excused? = error.reason == "NO_LEADER" or (short? and Clock.passed?(until))
       stays? = excused? and Nodes.get(:extra_wait) > 0 and Nodes.get(:stream_node) == node

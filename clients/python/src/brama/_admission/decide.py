@@ -50,7 +50,7 @@ def decide(gate: Gate, caller: Caller, call: Running) -> Ticket | float:
         if view.admit == "none":
             cause = "forced" if view.mode_until else ""
             # The open period can be over before the half-open view arrives.
-            wait = view.retry_at - now if now < view.retry_at else _advise(gate, now)
+            wait = view.retry_at - now if now < view.retry_at else _retry_delay(gate, now)
             if gate.watched and gate.is_settled():
                 until = min(view.retry_at, state.unanswered_at, gate.timers.next_at)
                 gate.refusal = Refusal(view.state, view.reason, cause, view.retry_at, until)
@@ -89,7 +89,7 @@ def awaits_view(gate: Gate, caller: Caller, now: float) -> float:
     """Returns until when a call waits for a view, or minus infinity if it does not wait.
 
     This also asks the cluster to register a missing circuit. If the wait ends without a view, a
-    heard mode takes effect.
+    last known mode takes effect.
     """
     shared, state, registration = gate.shared, gate.state, gate.registration
     if now >= state.offline_at:
@@ -98,9 +98,9 @@ def awaits_view(gate: Gate, caller: Caller, now: float) -> float:
         registration.register(now)
     if (asked_at := registration.asked_at) is None:
         return -inf
-    has_mode = state.heard and now < state.heard.mode_until
-    # Waiting is useless if no node can be reached. It is also useless if a heard mode is known and
-    # all nodes have been asked for a view.
+    has_mode = state.last_known_mode and now < state.last_known_mode.mode_until
+    # Waiting is useless if no node can be reached. It is also useless if there is a last known mode
+    # and all nodes have been asked for a view.
     if not (shared.nodes.down or (has_mode and registration.tried.issuperset(shared.nodes.all()))):
         # The call must tell the background threads again at `search_at`.
         search_at = shared.on_wait(min(caller.until - caller.began, caller.view_seconds), now)
@@ -177,7 +177,7 @@ def _without_probe_slot(
     if caller.cannot_wait and probes.passes_overdue(caller):
         return OVERDUE
     probes.on_rejection(call, now)
-    raise _reject(gate, gate.state.name_at(now), reason, max(wait, _advise(gate, now)), now)
+    raise _reject(gate, gate.state.name_at(now), reason, max(wait, _retry_delay(gate, now)), now)
 
 
 def _obey_throttle(gate: Gate, call: Running, now: float) -> None:
@@ -189,8 +189,8 @@ def _obey_throttle(gate: Gate, call: Running, now: float) -> None:
         throttle.admitted_at = now
 
 
-def _advise(gate: Gate, now: float) -> float:
-    return gate.state.advice.give(gate.shared.random(), now)
+def _retry_delay(gate: Gate, now: float) -> float:
+    return gate.state.retry_delay.next(gate.shared.random(), now)
 
 
 def _shed(gate: Gate, now: float) -> Rejected:
@@ -203,7 +203,7 @@ def _count(gate: Gate, state: str, reason: str | None, wait: float, now: float, 
     """Counts a rejection, and returns its exception. `cause` is empty if the state is the cause."""
     gate.recorder.count_rejection(now)
     if cause not in ("forced", "ramp", "shedding", "unanswered"):
-        gate.state.own_breaker.add(1, False, gate.state.view.offline, now)
+        gate.state.shadow_breaker.add(1, False, gate.state.view.offline, now)
     rejected = Rejected(gate.label, state, reason, wait if wait < inf else None)
     rejected._cause = cause
     return rejected

@@ -45,12 +45,12 @@ class _Entry(NamedTuple):
 class FactList:
     """The entries of one item. The entry of the newest failure comes last."""
 
-    def __init__(self, room: int = _MAX_ENTRIES) -> None:
-        """`room` is the most entries. The bytes that their facts may take are in proportion."""
-        self._room, self._free_bytes = room, MAX_FACTS_BYTES * room // _MAX_ENTRIES
+    def __init__(self, capacity: int = _MAX_ENTRIES) -> None:
+        """`capacity` is the most entries. The bytes that their facts may take are in proportion."""
+        self._capacity, self._free_bytes = capacity, MAX_FACTS_BYTES * capacity // _MAX_ENTRIES
         self._entries: dict[object, _Entry] = {}
 
-    def has_room_for(self, failure: Failure) -> bool:
+    def has_capacity_for(self, failure: Failure) -> bool:
         """Whether the failure needs no entry, has one already, or can get a new one."""
         facts = failure.facts
         return facts in _SILENT or (failure.error_class, facts.key()) in self._entries or self._fits(facts)
@@ -79,4 +79,4 @@ class FactList:
         return [entry.to_json(with_load) for entry in entries if with_load or not entry.repeats_the_class()]
 
     def _fits(self, facts: Facts) -> bool:
-        return len(self._entries) < self._room and facts.size() <= self._free_bytes
+        return len(self._entries) < self._capacity and facts.size() <= self._free_bytes

@@ -257,9 +257,9 @@ class Gate:
     def wanted(self) -> Json:
         """Returns this circuit's entry for a Sync, the request that reports and reads views."""
         wanted = self.registration.wanted(self.state.view)
-        # An empty tag always gets the view. Only a view ends a heard mode, or lets the client
-        # report its offline probes.
-        if self.state.heard or self.recorder.offline_calls.has_news():
+        # An empty tag always gets the view. Only a view ends a last known mode, or lets the
+        # client report its offline probes.
+        if self.state.last_known_mode or self.recorder.offline_calls.has_news():
             wanted["tag"] = ""
         return wanted
 
@@ -311,16 +311,16 @@ class Gate:
             self.registration.register(now)
         self.changed()
 
-    def on_heard_view(self, message: Json) -> None:
+    def on_view_without_quorum(self, message: Json) -> None:
         """Takes a view from a node without a quorum. Only its mode is used."""
         now = self.shared.now()
-        self.state.note_heard(View(message, now), now)
+        self.state.note_mode(View(message, now), now)
         self.changed()
 
     def _on_online(self) -> None:
         """Asks for a report if the cluster must learn how the calls went while offline."""
         if self.recorder.offline_calls.on_online(self.state.view):
-            self.shared.work_queue.hurry(self.key)
+            self.shared.work_queue.flush_early(self.key)
 
     def on_permit(self, grant: Ticket | None, pause: float = 0) -> None:
         """`grant` is None for a refusal. The client does not ask again for `pause` seconds."""

@@ -186,17 +186,17 @@ class Outcomes:
     ) -> Item:
         """The item that takes the next outcome. If too many items wait, that is `old`."""
         # When half of the items are used, failures of different rules share an item.
-        is_crowded = len(self.items) >= MAX_ITEMS // 2
+        is_half_full = len(self.items) >= MAX_ITEMS // 2
         if self.items and not permit:
             last = self.items[-1]
-            fits = not failure or (last.rule in (None, rule) and last.facts.has_room_for(failure))
-            if last.generation == generation and (fits or is_crowded) and not last.complete:
+            fits = not failure or (last.rule in (None, rule) and last.facts.has_capacity_for(failure))
+            if last.generation == generation and (fits or is_half_full) and not last.complete:
                 return last
         if len(self.items) >= MAX_ITEMS:
             return self.old
         self.items.append(Item(generation, now, permit))
-        if is_crowded:  # All items of a circuit must fit into one request.
-            self.items[-1].facts = FactList(room=2)
+        if is_half_full:  # All items of a circuit must fit into one request.
+            self.items[-1].facts = FactList(capacity=2)
         return self.items[-1]
 
     def expire(self, before: float) -> None:

@@ -16,7 +16,7 @@ from .ticket import Caller, Running, Ticket
 # A call that begins before a probe is this old is its sibling.
 _SIBLING_SECONDS = 0.1
 # The rejection of a sibling is the cause of a cancellation that follows within this time.
-_BLAME_SECONDS = 0.25
+_CAUSE_SECONDS = 0.25
 # At most so many siblings of one probe pass without a permit.
 _MAX_OVERDUE = 8
 
@@ -42,7 +42,8 @@ class Probes:
         self.by_ticket: dict[Ticket, _Probe] = {}
         # When the cluster last answered the report of a probe.
         self.answered_at = -inf
-        # Whether the siblings of all probes wait, after a blamed rejection or a successful trial.
+        # Whether the siblings of all probes wait, because a rejection has cancelled a probe or a
+        # trial has succeeded.
         self.siblings_wait = siblings_wait
         self._late_rounds = late_rounds
         self._trial: Ticket | None = None
@@ -119,19 +120,19 @@ class Probes:
             if call.began < probe.siblings_until:
                 probe.raised_at = max(probe.raised_at, call.rejected_at)
 
-    def blames_a_sibling(self, call: Running, now: float) -> bool:
+    def is_cancelled_by_sibling(self, call: Running, now: float) -> bool:
         """Whether the call is a probe whose cancellation follows the rejection of a sibling."""
         probe = self.by_ticket.get(call.ticket)
-        return bool(probe and now - probe.raised_at <= _BLAME_SECONDS and not call.waited_for_probe)
+        return bool(probe and now - probe.raised_at <= _CAUSE_SECONDS and not call.waited_for_probe)
 
     def on_end(self, call: Running, now: float) -> None:
-        """A cancelled probe can blame a rejection, or count as a late round."""
+        """Looks for the cause of a probe's cancellation, which can make siblings wait."""
         if not (probe := self.by_ticket.get(call.ticket)):
             return
         probe.ended = True
         self._hides_calls |= call.rejected_inside
         if call.cancelled:
-            if self.blames_a_sibling(call, now):
+            if self.is_cancelled_by_sibling(call, now):
                 self.siblings_wait = True
             elif probe.lost_a_sibling:
                 self._late_rounds.add(probe.round)

@@ -55,9 +55,9 @@ class Recorder:
         self._successes = 0
         # The same for the rejections.
         self._rejections = 0
-        # `_room` is how many successes may be quiet before a report is due. `_share` is the
+        # `_capacity` is how many successes may be quiet before a report is due. `_share` is the
         # fraction of the successes that are sampled.
-        self._room = self._share = 0.0
+        self._capacity = self._share = 0.0
         self.streak: Streak | None = None
         self._last_failure: Failure | None = None
         self._failed_at = -inf
@@ -69,7 +69,7 @@ class Recorder:
     def count_quietly(self, ticket: Ticket, draw: float) -> bool:
         """Counts a success on a fast path, unless `draw` samples it. Returns whether it did."""
         self.success_mark += 1
-        if ticket is self._quiet and draw >= self._share and self._successes < self._room:
+        if ticket is self._quiet and draw >= self._share and self._successes < self._capacity:
             self._successes += 1
             return True
         return (streak := self.streak) is not None and ticket is streak.ticket and streak.add_success(draw)
@@ -94,8 +94,8 @@ class Recorder:
             self._quiet = state.ticket
         self._share = min(state.report.share or 0.0, self._shared.max_share)
         # The call that reaches `every_calls` must not be quiet.
-        room = state.report.every_calls - self.outcomes.period.summary.calls
-        self._room = room - 1 if room > 0 else inf
+        capacity = state.report.every_calls - self.outcomes.period.summary.calls
+        self._capacity = capacity - 1 if capacity > 0 else inf
 
     def begin_streak(self, call: Running, failure: Failure) -> None:
         """Tries to begin a streak, after `count_end` has counted a failure of a steady circuit."""
@@ -111,9 +111,9 @@ class Recorder:
         item = items[-1] if items and not self._shared.alone else self.outcomes.old
         if item.failure is failure and not item.complete:
             limit = self._limit(self._rule(failure))
-            room = min(self._room, _MAX_STREAK)
+            capacity = min(self._capacity, _MAX_STREAK)
             shares = self._share, self._share_of(failure)
-            self.streak, self._quiet = Streak(state, item, failure, limit, room, shares), None
+            self.streak, self._quiet = Streak(state, item, failure, limit, capacity, shares), None
 
     def _end_streak(self) -> None:
         """Moves the calls of the streak into its item."""
@@ -136,9 +136,9 @@ class Recorder:
         # Only the successes after the last failure count as a sign of recovery.
         self.offline_calls.on_successes(len(calls) - 1 - calls.rfind(FAILED))
         if SUCCEEDED in calls:
-            self._state.own_breaker.close()
+            self._state.shadow_breaker.close()
         if failures := len(calls) - 1 - calls.rfind(SUCCEEDED):
-            self._state.own_breaker.add(failures, True, self._state.view.offline, self._shared.now())
+            self._state.shadow_breaker.add(failures, True, self._state.view.offline, self._shared.now())
         self.report_next_success &= SUCCEEDED not in calls
         self.report_next_success |= calls[-1] == FAILED and report.failures and report.share is None
 
@@ -155,7 +155,7 @@ class Recorder:
             item.sampled.add("successes", count if state.report.share is None else 0)
             self.offline_calls.on_successes(count)
             self._window.add(count, 0, state.view.offline, now)
-            state.own_breaker.close()
+            state.shadow_breaker.close()
 
     def old_before(self, now: float) -> float:
         """Returns the time before which outcomes are too old to change the circuit's state."""
@@ -177,7 +177,7 @@ class Recorder:
         self._record(call.ticket, "slow", now)
         call.was_slow = True
         if self._state.report.slow_calls:
-            self._shared.work_queue.hurry(self._key)
+            self._shared.work_queue.flush_early(self._key)
 
     def return_permit(self, ticket: Ticket, now: float) -> None:
         """Gives an unused permit back to the cluster, by reporting its probe as ignored."""
@@ -233,7 +233,7 @@ class Recorder:
         """Asks for the rate report if it is due. Returns when to check again."""
         if self._owes_rate_report and now >= self._rate_report_at:
             self._owes_rate_report, self._rate_report_at = False, now + _RATE_REPORT_GAP
-            self._shared.work_queue.hurry(self._key, regular=True)
+            self._shared.work_queue.flush_early(self._key, regular=True)
         return self._rate_report_at if self._owes_rate_report else inf
 
     def _count_result(self, call: Running, failure: Failure | None, draw: float, now: float) -> None:
@@ -249,7 +249,7 @@ class Recorder:
         # An item states only its last failure's time to retry, so no outcome may follow.
         if failure and failure.retry_after_ms and report.retry_after:
             item.complete = True
-            work_queue.hurry(self._key)
+            work_queue.flush_early(self._key)
         breaker = state.offline_breaker(now)
         # The cluster sees the calls of a suspension, so they need no later report.
         offline = breaker and state.is_offline(now) and not state.suspended
@@ -258,11 +258,11 @@ class Recorder:
         if failure:
             self._last_failure, self._failed_at = failure, now
         if fault:
-            state.own_breaker.add(1, True, state.view.offline, now)
+            state.shadow_breaker.add(1, True, state.view.offline, now)
             if offline or self.offline_calls.has_news():
                 self.offline_calls.on_failure(now)
         elif not failure:
-            state.own_breaker.close()
+            state.shadow_breaker.close()
         # The success of a probe that was replaced closes the breaker too.
         if breaker and (breaker.probe is ticket or (not fault and ticket in breaker.probes.by_ticket)):
             self._end_offline_probe(breaker, fault, now)
@@ -275,9 +275,9 @@ class Recorder:
         if not (state.is_current(ticket) or (ticket.generation is None and not ticket.permit)):
             return
         if report.failures if failure else self.report_next_success:
-            work_queue.hurry(self._key)
+            work_queue.flush_early(self._key)
         elif sampled and report.share is not None:
-            work_queue.hurry(self._key, can_wait=True)
+            work_queue.flush_early(self._key, can_wait=True)
         if failure:
             # The cluster must learn at once when the failures end. With sampling, the sampled
             # successes tell it that.
@@ -336,24 +336,24 @@ class Recorder:
         if breaker:
             if breaker.state == "closed":
                 breaker.enter("open", failure.reason, now + view.offline.open)
-        # A heard mode overrules the run.
+        # A last known mode overrules the run.
         elif not (state.hold or view.only_mode):
             if now - run.began <= limit * state.report.burst:
                 # Failures that come this fast are no coincidence. So they all count as sampled, and
                 # the cluster sees the whole run.
                 item.sampled.add("failures", run.unsampled)
-            self._shared.work_queue.hurry(self._key)
+            self._shared.work_queue.flush_early(self._key)
             if settings.on_unreachable == "allow":
                 state.runs.clear()
             else:
                 state.hold = Hold(now + settings.acquire_timeout, failure.reason)
-                state.own_breaker.open(view.offline, now)
+                state.shadow_breaker.open(view.offline, now)
 
     def _end_offline_probe(self, breaker: OfflineBreaker, failure: Failure | None, now: float) -> None:
         """Closes the offline breaker after its probe has succeeded, or else opens it again."""
         state, rules = self._state, self._state.view.offline
         if failure:
-            until = state.own_breaker.retry_at(rules, now) if breaker.inherited else now + rules.open
+            until = state.shadow_breaker.retry_at(rules, now) if breaker.inherited else now + rules.open
             breaker.enter("open", failure.reason, until)
         else:
             breaker.enter("closed")
@@ -387,7 +387,7 @@ class Recorder:
         if shared.alone and not shared.standalone:
             shared.dropped += count
         elif ticket.permit:
-            shared.work_queue.hurry(self._key)
+            shared.work_queue.flush_early(self._key)
         elif generation and generation == view.generation:
             period = outcomes.period
             # For a rate, a wrong request is a good call.
@@ -396,7 +396,7 @@ class Recorder:
             period.add(kind, count, failure, was_slow)
             period.began = min(period.began, now)
             if period.summary.calls >= self._state.report.every_calls:
-                shared.work_queue.hurry(self._key, regular=True)
+                shared.work_queue.flush_early(self._key, regular=True)
         return item
 
     def take(self, regular: bool, now: float) -> list[tuple[float, Json]]:

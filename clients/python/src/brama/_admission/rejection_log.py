@@ -56,7 +56,7 @@ class RejectionLog:
         # The circuits whose change is not in the log yet, as an ordered set.
         self._waiting: dict[Rejections, None] = {}
         # The lines that are left in this period, and the end of the period.
-        self._room, self._period_until = 0, -inf
+        self._lines_left, self._period_until = 0, -inf
         # The circuits without a line in this period. True counts those that reject calls.
         self._counts = Counter[bool]()
 
@@ -90,22 +90,22 @@ class RejectionLog:
         self._begin_period(now)
         if (rejects := rejections.cause is not None) == rejections.logged:
             return
-        # The end of a named circuit waits for room. Merely counting it would leave "rejects calls"
-        # as its last line.
-        if now < rejections.quiet_until or (not rejects and rejections.named and not self._room):
+        # The end of a named circuit waits for a free line. Merely counting it would leave "rejects
+        # calls" as its last line.
+        if now < rejections.quiet_until or (not rejects and rejections.named and not self._lines_left):
             self._waiting[rejections] = None
             self._check_at(max(rejections.quiet_until if rejects else self._period_until, now + _CHECK_GAP))
             return
         rejections.logged = rejects
         if rejects:
-            rejections.named = self._room > 0
+            rejections.named = self._lines_left > 0
         else:
             rejections.quiet_until = now + _PERIOD
         if not rejections.named:
             self._counts[rejects] += 1
             self._check_at(self._period_until)
             return
-        self._room -= 1
+        self._lines_left -= 1
         if cause := rejections.cause:
             line, details = "the circuit %s rejects calls (%s): %s", [*cause]
             if failure := rejections.failure:
@@ -119,7 +119,7 @@ class RejectionLog:
 
     def _begin_period(self, now: float) -> None:
         if now >= self._period_until:
-            self._room, self._period_until = _MAX_LINES, now + _PERIOD
+            self._lines_left, self._period_until = _MAX_LINES, now + _PERIOD
             if count := self._counts.pop(True, 0):
                 self._add(logging.WARNING, "%d more circuits reject calls", count)
             if count := self._counts.pop(False, 0):

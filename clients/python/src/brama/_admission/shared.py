@@ -70,7 +70,7 @@ class Shared:
         # From the nodes: the cluster's id, the least seconds between regular reports, and the
         # largest share of sampled calls.
         self.cluster, self.pace, self.max_share = "", 0.0, 1.0
-        # A crowded node adds these seconds to the timeouts of the client's requests.
+        # A busy node adds these seconds to the timeouts of the client's requests.
         self.extra_time = 0.0
         # The number of outcomes that the client has given up without a report.
         self.dropped = 0

@@ -1,16 +1,18 @@
-"""Knows what decides about a circuit's calls: a mode, the offline breaker, a hold or the view.
+"""Tracks what currently decides about a circuit's calls.
 
-See "Offline breaker" and "Heard modes" in docs/internals/mechanisms.md. Needs the client's lock.
+Normally that is the cluster's view. A hold, the offline breaker, or the last known mode from a node
+without a quorum can take its place. See "Offline breaker" and "Last known mode" in
+docs/internals/mechanisms.md. Needs the client's lock.
 """
 
 from dataclasses import dataclass
 from math import inf
 
 from .._base.wire import Json, seconds
-from .advice import Advice
+from .retry_delay import RetryDelay
 from .late_rounds import LateRounds
 from .offline_breaker import OfflineBreaker
-from .own_breaker import OwnBreaker
+from .shadow_breaker import ShadowBreaker
 from .probes import Probes
 from .shared import Shared
 from .ticket import Ticket
@@ -39,11 +41,11 @@ class Hold:
 class State:
     def __init__(self, shared: Shared, name: Json, view: View) -> None:
         # `_trusted` is the last view with a quorum. Calls obey `view`, which can be a copy of it
-        # with a heard mode.
+        # with a last known mode.
         self.view = self._trusted = view
         # The newest view from a node without a quorum, if it is newer than `_trusted`.
-        self.heard: View | None = None
-        # The heard view that the client obeys, or None.
+        self.last_known_mode: View | None = None
+        # The `last_known_mode` that the client obeys, or None.
         self._obeyed: View | None = None
         self.report = Reporting({})
         # Whether `report` came on a stream.
@@ -53,13 +55,13 @@ class State:
         # This lasts across generations, while `probes` is made anew for each.
         self._late_rounds = LateRounds()
         self.probes = Probes(self._late_rounds)
-        self.advice = Advice()
+        self.retry_delay = RetryDelay()
         # From this time on, the client is offline. It is infinite while a node works.
         self.offline_at = -inf if shared.alone else inf
         # When this circuit alone goes offline, because its requests for permits get no answer.
         self.unanswered_at = inf
         self.breaker: OfflineBreaker | None = None
-        self.own_breaker = OwnBreaker()
+        self.shadow_breaker = ShadowBreaker()
         # The keys are those of `View.rule_of`.
         self.runs: dict[str, Run] = {}
         self.hold: Hold | None = None
@@ -85,7 +87,7 @@ class State:
 
     def offline_breaker(self, now: float) -> OfflineBreaker | None:
         """Returns the offline breaker if it decides now. Creates or drops it as needed."""
-        if self.heard and now >= self.offline_at:
+        if self.last_known_mode and now >= self.offline_at:
             self.obey_newest_mode(now)
         view, hold = self.view, self.hold
         lacks_view = (view.missing or view.only_mode) and now >= view.mode_until
@@ -95,7 +97,7 @@ class State:
             self.breaker = OfflineBreaker(self._on_offline_change, self._late_rounds)
             if hold:
                 self.breaker.inherit(
-                    hold.reason, self.own_breaker.retry_at(view.offline, min(now, hold.until))
+                    hold.reason, self.shadow_breaker.retry_at(view.offline, min(now, hold.until))
                 )
             elif view.admit in ("none", "ask") and not view.mode_until:
                 self.breaker.inherit(view.reason, view.retry_at if view.admit == "none" else now)
@@ -107,7 +109,7 @@ class State:
 
     def _on_new_state(self, state: str) -> None:
         if state != "half_open":
-            self.advice = Advice()
+            self.retry_delay = RetryDelay()
         if state == "closed":
             self._late_rounds.reset()
 
@@ -127,28 +129,28 @@ class State:
             self.ticket, self.probes = ticket, Probes(self._late_rounds)
             self._on_new_state(view.state)
             if view.admit == "all":
-                self.own_breaker.close()
+                self.shadow_breaker.close()
         # A new generation or a mode is a newer decision than all that this client has made itself.
         if renewed or view.mode_until:
             self.end_hold()
             self.breaker, self.suspended, self.unanswered_at = None, False, inf
         self.view = self._trusted = view
-        # If the heard view that the client obeys is still the newer one, apply it to this view too.
+        # If the last known mode that the client obeys is still newer, apply it to this view too.
         if not self.confirm_view(view.revision) and self._obeyed:
             self._obeyed = None
             self.obey_newest_mode(self._shared.now())
         return renewed
 
-    def note_heard(self, view: View, now: float) -> None:
+    def note_mode(self, view: View, now: float) -> None:
         """Remembers a view without a quorum, if it is the newest one."""
-        if view.revision > (self.heard or self._trusted).revision:
-            self.heard = view
+        if view.revision > (self.last_known_mode or self._trusted).revision:
+            self.last_known_mode = view
             if self._obeyed:
                 self.obey_newest_mode(now)
 
     def obey_newest_mode(self, now: float) -> None:
-        """Obeys the mode of the newest heard view. A view without one lifts the known mode."""
-        if not (newest := self.heard) or newest is self._obeyed:
+        """Obeys the last known mode. If that view has no mode, it lifts the trusted view's."""
+        if not (newest := self.last_known_mode) or newest is self._obeyed:
             return
         self._obeyed = newest
         if has_mode := now < newest.mode_until:
@@ -160,17 +162,17 @@ class State:
             self.view = self._trusted.with_mode_of(newest)
 
     def confirm_view(self, revision: float) -> bool:
-        """Drops a heard view that is no newer than `revision`. Returns whether none is left."""
-        if self.heard and revision >= self.heard.revision:
-            self.view, self.heard, self._obeyed = self._trusted, None, None
-        return not self.heard
+        """Drops a last known mode that is no newer than `revision`. Returns true if none is left."""
+        if self.last_known_mode and revision >= self.last_known_mode.revision:
+            self.view, self.last_known_mode, self._obeyed = self._trusted, None, None
+        return not self.last_known_mode
 
     def obey(self, suspension: Json, now: float) -> None:
         """Begins a suspension, if it names a session of this client and is new."""
         named = any(session in suspension.get("sessions", ()) for session in self._shared.sessions)
         if named and suspension["revision"] != self.last_suspension:
             self.suspended, self.last_suspension = True, suspension["revision"]
-            self.own_breaker.open(self.view.offline, now)
+            self.shadow_breaker.open(self.view.offline, now)
             if breaker := self.offline_breaker(now):
                 until = now + seconds(suspension, "remaining_ms", inf)
                 breaker.inherit(suspension.get("reason"), until)

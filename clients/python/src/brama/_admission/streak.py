@@ -17,7 +17,7 @@ class Streak:
 
     __slots__ = (
         "_limit",
-        "_room",
+        "_capacity",
         "_rule",
         "_runs",
         "_shares",
@@ -35,12 +35,12 @@ class Streak:
         item: Item,
         failure: Failure,
         limit: float,
-        room: float,
+        capacity: float,
         shares: tuple[float, float],
     ) -> None:
         """Begins a streak after `failure`, which `item` has counted.
 
-        `limit` is the length of a complete run, and `room` the most calls of the streak. `shares`
+        `limit` is the length of a complete run, and `capacity` the most calls of the streak. `shares`
         are the probabilities that a success and a failure are sampled.
         """
         self.calls = bytearray()
@@ -49,11 +49,11 @@ class Streak:
         self.item, self.failure, self.ticket = item, failure, state.ticket
         self.report: Reporting = state.report
         self._runs, self._rule = state.runs, item.rule or ""
-        self._limit, self._room, self._shares = limit, room, shares
+        self._limit, self._capacity, self._shares = limit, capacity, shares
 
     def add_success(self, draw: float) -> bool:
         """Stores a success, or returns false if it must take the general path."""
-        if draw < self._shares[SUCCEEDED] or len(self.calls) >= self._room:
+        if draw < self._shares[SUCCEEDED] or len(self.calls) >= self._capacity:
             return False
         self.calls.append(SUCCEEDED)
         self._runs.clear()
@@ -68,7 +68,7 @@ class Streak:
             or failure.facts != self.failure.facts
             or (run.failures if run else 0) + 1 >= self._limit
             or draw < self._shares[FAILED]
-            or len(self.calls) >= self._room
+            or len(self.calls) >= self._capacity
         ):
             return False
         if not run:

@@ -87,7 +87,7 @@ class Running:
     probes: Probes | None = None
     rejected_at = -inf
     has_fallback = False
-    # Such a call is near its caller's deadline, so its cancellation blames no sibling.
+    # Such a call is near its caller's deadline, which is then the likely cause of a cancellation.
     waited_for_probe = False
     # The outcome as which the call was counted, or None before that. A call counts once.
     counted: Kind | None = None

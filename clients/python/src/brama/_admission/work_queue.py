@@ -29,7 +29,7 @@ class WorkQueue:
         # The circuits that need a permit, each with the id that the client has chosen for it.
         self.permits: dict[Key, str] = {}
 
-    def hurry(self, key: Key, can_wait: bool = False, regular: bool = False) -> None:
+    def flush_early(self, key: Key, can_wait: bool = False, regular: bool = False) -> None:
         """Asks for a report of this circuit now."""
         if not self.due or (self.can_wait and not can_wait):
             self._wake_reporter()

@@ -21,7 +21,7 @@ from .._outcome.verdict import Failure, Kind, Verdict
 from .._rules import Outcome, Rules
 from .._session.runtime import Runtime
 from .limits import cancel_after, interrupt_after
-from .takers import goes_to_await
+from .awaitable_detection import goes_to_await
 from .waits import AsyncWakeup, Wakeup
 
 # The shares of a deadline for which a call waits.
@@ -42,8 +42,8 @@ outer_calls: ContextVar[tuple[Attempt, ...]] = ContextVar("brama_outer_calls", d
 def view_seconds(shared: Shared) -> float:
     """How long a caller waits for a view. In an event loop, it can have a deadline that we miss."""
     settings = shared.settings
-    hurried = settings.on_unreachable != "reject" and in_event_loop()
-    return settings.acquire_timeout * (_VIEW_SHARE if hurried else 1)
+    is_shortened = settings.on_unreachable != "reject" and in_event_loop()
+    return settings.acquire_timeout * (_VIEW_SHARE if is_shortened else 1)
 
 
 def caller_of(gate: Gate, deadline: float, now: float) -> Caller:

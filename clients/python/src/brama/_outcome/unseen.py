@@ -16,10 +16,10 @@ class Unseen:
     """Warns once for each type. It needs no lock."""
 
     def __init__(self, warns: bool) -> None:
-        self._room = _MAX_WARNINGS if warns else 0
+        self._capacity = _MAX_WARNINGS if warns else 0
         self._warned: dict[str, object] = {}
 
-    def warn(self, kind: type, circuit: object, advice: str) -> None:
+    def warn(self, kind: type, circuit: object, remedy: str) -> None:
         name, first = f"{kind.__module__}.{kind.__name__}", object()
-        if len(self._warned) < self._room and self._warned.setdefault(name, first) is first:
-            log.warning(_MESSAGE, circuit, kind.__name__, advice)
+        if len(self._warned) < self._capacity and self._warned.setdefault(name, first) is first:
+            log.warning(_MESSAGE, circuit, kind.__name__, remedy)

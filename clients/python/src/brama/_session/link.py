@@ -25,7 +25,7 @@ MAX_CIRCUITS = 1000
 _ATTEMPT_SECONDS = 2
 _WARNING_GAP = 10
 # From this `spread_ms` on, "Fleets of thousands" in docs/internals/protocol.md applies.
-_CROWDED_SPREAD = 0.1
+_BUSY_SPREAD = 0.1
 _OLD_CLUSTER = (
     "this client needs nodes of Brama 0.13.0 or later, at feature level 7 or higher. "
     "Upgrade the nodes, and run `brama cluster upgrade`: %s"
@@ -41,7 +41,7 @@ class Link:
         # The node to which requests go first, and whether it has a stream.
         self.node: Node | None = None
         self.streaming = False
-        # After the loss of a crowded node, reports that can wait do so until this time.
+        # After the loss of a busy node, reports that can wait do so until this time.
         self.reconnect_at = -inf
         # When a node has last answered with a quorum, and which one.
         self.quorum_at = -inf
@@ -49,8 +49,8 @@ class Link:
         # `NodeSearch.on_no_quorum`, once threads run.
         self.on_no_quorum: Callable[[Node], None] = lambda _node: None
         # The circuits that have got a view without a quorum, and the cluster of these views.
-        self._heard: set[Gate] = set()
-        self._heard_cluster = ""
+        self._with_known_mode: set[Gate] = set()
+        self._modes_cluster = ""
         self._connections: WeakSet[Connection] = WeakSet()
         self._identity = {
             "instance": os.urandom(16).hex(),
@@ -100,7 +100,7 @@ class Link:
         self.note_error(error)
         if error.reason == "NO_LEADER":
             self.on_no_quorum(connection.node)
-        # If all clients left a crowded node during an election, they would overload the next.
+        # If all clients left a busy node during an election, they would overload the next.
         watched = self.streaming and connection.node == self.node
         connection.fail_over(error, watched and self.shared.extra_time > 0 and error.reason == "NO_LEADER")
 
@@ -172,23 +172,23 @@ class Link:
         """Takes the modes, or their absence, from an answer without a quorum."""
         cluster = response.get("header", {}).get("cluster_id", "")
         with self.shared.lock:
-            self._heard_cluster = self.shared.cluster or self._heard_cluster or cluster
-            for view in response.get("views", ()) if cluster == self._heard_cluster else ():
+            self._modes_cluster = self.shared.cluster or self._modes_cluster or cluster
+            for view in response.get("views", ()) if cluster == self._modes_cluster else ():
                 if "error" not in view and (gate := self.gates.get(key_of(view["name"]))):
-                    self._heard.add(gate)
-                    gate.on_heard_view(view)
+                    self._with_known_mode.add(gate)
+                    gate.on_view_without_quorum(view)
 
     def forget(self, gate: Gate) -> None:
         """Needs the lock of the client."""
         del self.gates[gate.key]
-        self._heard.discard(gate)
+        self._with_known_mode.discard(gate)
 
     def confirm_views(self, gates: set[Gate], revision: float) -> None:
         """The last views with a quorum still hold at `revision`, so older modes do not."""
         with self.shared.lock:
-            for gate in self._heard & gates:
+            for gate in self._with_known_mode & gates:
                 if gate.state.confirm_view(revision):
-                    self._heard.discard(gate)
+                    self._with_known_mode.discard(gate)
                     gate.changed()
 
     def _on_registered(self, registering: list[Json], response: Json) -> None:
@@ -255,8 +255,8 @@ class Link:
         shared, views = self.shared, response.get("views", ())
         cluster, pace = response["header"]["cluster_id"], response.get("pace", {})
         with shared.lock:
-            if cluster != self._heard_cluster:
-                self.confirm_views(self._heard, inf)
+            if cluster != self._modes_cluster:
+                self.confirm_views(self._with_known_mode, inf)
             if replaced := shared.cluster not in ("", cluster):
                 for known in self.gates.values():
                     known.on_new_cluster()
@@ -265,7 +265,7 @@ class Link:
                 shared.pace = seconds(pace, "report_ms")
             if streamed:
                 spread = seconds(pace, "spread_ms")
-                shared.extra_time = 2 * spread if spread >= _CROWDED_SPREAD else 0
+                shared.extra_time = 2 * spread if spread >= _BUSY_SPREAD else 0
             for view in views:
                 if gate := self.gates.get(key_of(view["name"])):
                     gate.on_view(view, streamed)

@@ -80,7 +80,7 @@ class Reporter:
             if gate := gates.get(key):
                 work_queue.check(key, gate.check(now))
         flushing = self._flushes > self._flushed
-        # After the loss of a crowded node, reports wait until one of them cannot.
+        # After the loss of a busy node, reports wait until one of them cannot.
         can_wait = work_queue.can_wait and not flushing and (not self._round or self._round.can_wait)
         if can_wait and now < self._link.reconnect_at:
             return min([self._link.reconnect_at, *work_queue.checks.values()]) - now

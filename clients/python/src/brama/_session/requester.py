@@ -81,7 +81,7 @@ class Requester:
                 unsure |= error.maybe_applied
                 self._link.fail_over(connection, error)
         if shared.extra_time:
-            # A crowded node can need longer than `acquire_timeout`, so the client stays with it.
+            # A busy node can need longer than `acquire_timeout`, so the client stays with it.
             connection.failures = 0
         with shared.lock:
             for gate, result in zip_longest(permits, results):

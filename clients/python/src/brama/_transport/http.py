@@ -1,4 +1,4 @@
-"""Reads the head of an HTTP response."""
+"""Reads the status line and the headers of an HTTP response."""
 
 from http.client import HTTPException, HTTPResponse
 from io import BytesIO
@@ -14,9 +14,9 @@ class Response(HTTPResponse):
     def begin(self) -> None:
         stream: Any = self.fp
         head: list[bytes] = []
-        room = _MAX_HEAD_BYTES
-        while line := stream.readline(room):
-            if not (room := room - len(line)):
+        bytes_left = _MAX_HEAD_BYTES
+        while line := stream.readline(bytes_left):
+            if not (bytes_left := bytes_left - len(line)):
                 raise HTTPException("the headers of the response are too long")
             if not head or line.lower().startswith(_FRAMING):
                 head.append(line)

@@ -13,7 +13,7 @@ defmodule Brama.Admission.Siblings.Cancellations do
   @typedoc "A probe is `:dropped` if it was cancelled, and counts as a timeout."
   @type ending :: :successes | :failures | :ignored | :cancelled | :dropped
 
-  @blame_window 250
+  @cause_window 250
   @max_late_rounds 3
 
   @doc "A sibling of these probes was rejected. `at` is `nil` if it has a fallback."
@@ -24,7 +24,7 @@ defmodule Brama.Admission.Siblings.Cancellations do
   end
 
   defp recent?(rejected_at, now),
-    do: is_integer(rejected_at) and now - rejected_at <= @blame_window
+    do: is_integer(rejected_at) and now - rejected_at <= @cause_window
 
   @doc "A probe has ended while `others` run. Returns whether siblings wait from now on."
   @spec finish(t(), reference(), ending(), [reference()], integer()) :: {boolean(), t()}

@@ -1,6 +1,7 @@
-"""Follows a result whose work ends after the guarded function has returned it.
+"""Guards results whose work continues after the function returns: generators, futures, streams.
 
-A result gets a stand-in only if nothing else shows the end of its work.
+The call must count when that work ends, and not at the return. Where a result offers a completion
+callback, the client uses it. Otherwise the caller gets a wrapper that observes the end.
 """
 
 import inspect
@@ -18,7 +19,7 @@ from .._outcome.unseen import AWAIT_IT
 from .._outcome.verdict import Kind
 from .attempt import Attempt
 from .responses import end_with_result, judge
-from .takers import goes_to_await
+from .awaitable_detection import goes_to_await
 
 # The results of most calls, for a quick check.
 FINISHED = frozenset({type(None), bool, int, float, str, bytes, dict, list, tuple})

@@ -1,6 +1,7 @@
-defmodule Brama.Admission.Advice.Backlog do
+defmodule Brama.Admission.RetryDelay.Backlog do
   @moduledoc false
-  # Gives each call that shedding rejects its own time to retry. See "Shedding" in
+  # Spreads out the retries of calls that load shedding rejects, so that they do not all return at
+  # once. Each call is told a time behind those that were rejected before it. See "Shedding" in
   # docs/internals/mechanisms.md.
 
   alias Brama.Base.Clock

@@ -89,9 +89,9 @@ def test_only_async_with_gets_a_stand_in(brama_client: Client) -> None:
 def test_a_reader_that_fails_its_own_test_warns_once(fault: dict[str, object]) -> None:
     program = f"""
 import asyncio, contextlib, logging, sys, brama
-from brama._api import takers
+from brama._api import awaitable_detection
 logging.basicConfig(stream=sys.stdout)
-vars(takers).update({fault})
+vars(awaitable_detection).update({fault})
 for _ in range(2):
     brama.Client(standalone=True).circuit("db").call(contextlib.nullcontext)
 """

@@ -11,7 +11,7 @@ from conformance.expect import until
 from conformance.proxy import Proxy
 
 
-def test_a_client_spares_a_crowded_node(owner: ExitStack) -> None:
+def test_a_client_spares_a_busy_node(owner: ExitStack) -> None:
     cluster = Cluster(owner, nodes=1)
     for number in range(110):
         circuits = [{"name": {"identifier": "other"}}]

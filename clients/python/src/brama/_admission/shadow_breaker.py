@@ -1,6 +1,8 @@
-"""Says when a circuit breaker of this process alone would probe.
+"""Models an ordinary in-process breaker, to decide when the offline breaker probes again.
 
-See "Own breaker" in docs/internals/mechanisms.md.
+The offline breaker can start open because of the cluster's state. Waiting a whole open period after
+each failed probe could then be slower than a breaker that has seen only this process's calls. The
+model never rejects a call. See "Shadow breaker" in docs/internals/mechanisms.md.
 """
 
 from math import inf
@@ -11,7 +13,7 @@ from .view import OfflineRules
 _SHORT_PAUSE = 5
 
 
-class OwnBreaker:
+class ShadowBreaker:
     """Follows the calls since the last success, as if the rejected ones had failed."""
 
     __slots__ = ("_attempts", "_failures", "_probe_at", "_window_until")
@@ -20,10 +22,10 @@ class OwnBreaker:
         self.close()
 
     def close(self) -> None:
-        # `_attempts` counts the calls that the own breaker would have admitted. `_failures` counts
+        # `_attempts` counts the calls that the shadow breaker would have admitted. `_failures` counts
         # the calls that have really failed.
         self._attempts = self._failures = 0.0
-        # When the own breaker's open period ends, and when the window of a failure rate ends.
+        # When the shadow breaker's open period ends, and when the window of a failure rate ends.
         self._probe_at = self._window_until = -inf
 
     def add(self, calls: float, failed: bool, rules: OfflineRules, now: float) -> None:
@@ -40,7 +42,7 @@ class OwnBreaker:
             self._probe_at = now + rules.open
 
     def open(self, rules: OfflineRules, now: float) -> None:
-        """Counts enough failures to open the own breaker."""
+        """Counts enough failures to open the shadow breaker."""
         self.add(_limit(rules), True, rules, now)
 
     def retry_at(self, rules: OfflineRules, now: float) -> float:
@@ -52,5 +54,5 @@ class OwnBreaker:
 
 
 def _limit(rules: OfflineRules) -> float:
-    """The number of failed calls that opens the own breaker."""
+    """The number of failed calls that opens the shadow breaker."""
     return rules.failures if rules.failures < inf else max(rules.min_calls, 1)

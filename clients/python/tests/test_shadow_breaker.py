@@ -4,7 +4,7 @@ from math import inf
 
 import pytest
 
-from brama._admission.own_breaker import OwnBreaker
+from brama._admission.shadow_breaker import ShadowBreaker
 from brama._admission.view import OfflineRules
 
 COUNT = {"failures": 5, "open_ms": 60_000}
@@ -27,14 +27,14 @@ def test_probes_of_a_dead_dependency(
     offline: dict[str, float], gap: int, held: bool, probes: list[int]
 ) -> None:
     """The circuit opens at 0 s, and the offline breaker is ready for a probe at 55 s."""
-    own, rules, retry_at, made = OwnBreaker(), OfflineRules(offline), 55.0, []
+    shadow, rules, retry_at, made = ShadowBreaker(), OfflineRules(offline), 55.0, []
     if held:
-        own.open(rules, 0)
+        shadow.open(rules, 0)
     for now in range(0, 200, gap):
-        own.add(1, now >= retry_at, rules, now)
+        shadow.add(1, now >= retry_at, rules, now)
         if now >= retry_at:
             made.append(now)
-            retry_at = own.retry_at(rules, now)
+            retry_at = shadow.retry_at(rules, now)
     assert made == probes
-    own.close()
-    assert own.retry_at(rules, 0) in (min(rules.open, 5), inf)
+    shadow.close()
+    assert shadow.retry_at(rules, 0) in (min(rules.open, 5), inf)

@@ -1,6 +1,10 @@
-"""Reads from the bytecode of a caller whether it awaits the result of its guarded call.
+"""Detects whether the caller of a guarded `def` awaits its result right away.
 
-The first reading of a call site is slow, so hold no lock.
+A plain function can return an awaitable, whose work starts only when it is awaited. Wrapping that
+object lets the client see the outcome, but changes its type. That is safe if the result goes
+straight to `await`, and only the caller's bytecode can tell.
+
+Analysing a call site for the first time is slow, so do not hold a lock.
 """
 
 import dis
@@ -26,7 +30,9 @@ _CALLS = ("CALL", "CALL_KW")
 _VARIABLES = ("LOAD_DEREF", "LOAD_FAST", "LOAD_GLOBAL")
 
 
-class _Taker(NamedTuple):
+class _Consumer(NamedTuple):
+    """The code that receives the result of a call."""
+
     # `await`, `return`, or the names with which the call of a function begins.
     names: list[str]
     # The position or the keyword of the result among the arguments of that function.
@@ -60,18 +66,18 @@ def _read(frame: FrameType, called: CodeType | None = None, is_awaitable: bool =
 
 def _is_awaited(frame: FrameType, called: CodeType | None, is_awaitable: bool) -> bool:
     while True:
-        taker = _taker(frame.f_code, frame.f_lasti)
-        if not (taker.names[0] == "return" or _awaits(taker, frame)):
+        consumer = _consumer_of(frame.f_code, frame.f_lasti)
+        if not (consumer.names[0] == "return" or _awaits(consumer, frame)):
             return False
         if not is_awaitable and _is_unpacking(frame, called):
             return False
-        if taker.names[0] != "return" or not frame.f_back:
-            return taker.names[0] != "return"
+        if consumer.names[0] != "return" or not frame.f_back:
+            return consumer.names[0] != "return"
         called, frame = frame.f_code, frame.f_back
 
 
-def _awaits(taker: _Taker, frame: FrameType) -> bool:
-    names, argument = taker
+def _awaits(consumer: _Consumer, frame: FrameType) -> bool:
+    names, argument = consumer
     imported = getattr(frame.f_globals.get(names[0]), "__module__", "") == "asyncio.tasks"
     name = names[1] if names[0] == "asyncio" else names[0] if imported else ""
     if name in _AWAITED_ARGUMENTS:
@@ -116,26 +122,26 @@ def _callee(code: CodeType, offset: int) -> list[dis.Instruction]:
 
 
 @lru_cache(maxsize=1024)
-def _taker(code: CodeType, offset: int) -> _Taker:
+def _consumer_of(code: CodeType, offset: int) -> _Consumer:
     """What takes the result of the call at `offset`."""
     path, at = _essentials(path_through(code, offset), offset)
     # `async with` copies the result, and loads this method from the copy.
     following = [(step.opname, step.argrepr) for step, _ in path[at + 1 : at + 3]]
     if following == [("COPY", ""), ("LOAD_SPECIAL", "__aexit__")]:
-        return _Taker(["await"])
+        return _Consumer(["await"])
     end = next((index for index in range(at + 1, len(path)) if _takes(*path[index], path[at][1])), at)
-    taker, height = path[end]
-    if taker.opname not in _CALLS or height >= path[at][1]:
-        return _Taker([_AWAITS.get(step.opname, "") for step, _ in path[at + 1 : at + 2]] or [""])
+    consumer, height = path[end]
+    if consumer.opname not in _CALLS or height >= path[at][1]:
+        return _Consumer([_AWAITS.get(step.opname, "") for step, _ in path[at + 1 : at + 2]] or [""])
     start = _start(path, at, height)
     if any(step.opname.startswith("CALL") and after == height for step, after in path[start:at]):
-        return _Taker([""])  # It is a method of what the named function returns.
+        return _Consumer([""])  # It is a method of what the named function returns.
     previous, top = path[end - 1]
-    keywords = previous.argval if taker.opname == "CALL_KW" else ()
-    arguments: list[int | str] = [*range(taker.argval - len(keywords)), *keywords]
-    later = top - path[at][1] - (taker.opname == "CALL_KW")
+    keywords = previous.argval if consumer.opname == "CALL_KW" else ()
+    arguments: list[int | str] = [*range(consumer.argval - len(keywords)), *keywords]
+    later = top - path[at][1] - (consumer.opname == "CALL_KW")
     names = [str(step.argval) for step, _ in path[start : at + 1] if step.opname != "PUSH_NULL"]
-    return _Taker(names, arguments[-1 - later] if 0 <= later < len(arguments) else "")
+    return _Consumer(names, arguments[-1 - later] if 0 <= later < len(arguments) else "")
 
 
 def _takes(step: dis.Instruction, after: int, height: int) -> bool:
