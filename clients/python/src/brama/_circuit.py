@@ -1,7 +1,5 @@
 """The public classes of a circuit: its guards, its commands and its status."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace

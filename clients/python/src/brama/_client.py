@@ -1,7 +1,5 @@
 """The client: its settings, and one runtime for each process."""
 
-from __future__ import annotations
-
 import inspect
 import os
 import sys

@@ -1,7 +1,5 @@
 """Delivers the events of the cluster to a callback, and resumes on any node."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections import deque
