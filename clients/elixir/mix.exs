@@ -6,7 +6,7 @@ defmodule Brama.MixProject do
       app: :brama,
       version: "0.15.0",
       description: "Circuit breakers that a fleet shares",
-      elixir: "~> 1.15",
+      elixir: "~> 1.18",
       elixirc_paths: paths(Mix.env()),
       deps: deps(Mix.env()),
       docs: [main: "Brama"]

@@ -1,8 +1,6 @@
 defmodule BramaTest do
   # What is the same with and without a cluster.
   use ExUnit.Case, parameterize: [%{mode: :standalone}, %{mode: :cluster}]
-  # ExUnit has no parameters before Elixir 1.18.
-  if Version.match?(System.version(), "< 1.18.0"), do: @moduletag(mode: :cluster)
 
   import Brama.TestHelpers
   import Brama.TestNode

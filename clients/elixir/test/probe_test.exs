@@ -1,8 +1,6 @@
 defmodule Brama.ProbeTest do
   # A half-open circuit recovers with long, parallel and nested calls.
   use ExUnit.Case, parameterize: [%{mode: :standalone}, %{mode: :cluster}]
-  # ExUnit has no parameters before Elixir 1.18.
-  if Version.match?(System.version(), "< 1.18.0"), do: @moduletag(mode: :cluster)
 
   import Brama.TestHelpers
   import Brama.TestNode

@@ -10,7 +10,6 @@ defmodule Brama.ReadmeTest do
     dependency = String.replace(dependency, "URL", repository())
     File.mkdir_p!("#{app}/lib")
     File.mkdir_p!("#{app}/config")
-    File.cp!("test/support/jason.ex", "#{app}/lib/jason.ex")
     long_timeouts = "config :brama, acquire_timeout: 30_000, unreachable_after: 30_000"
     File.write!("#{app}/config/config.exs", "import Config\n" <> long_timeouts)
 

@@ -7,13 +7,22 @@ defmodule Brama.Decorator do
       @decorate circuit_breaker(identifier: "payment_api")
       def charge(order), do: PaymentAPI.charge(order)
 
-  Beside `:identifier`, it takes the options of `Brama.call/3`. They are evaluated at each call, and
-  can use the function's arguments. A clause without a decorator has that of the first clause.
+  Besides `:identifier`, it takes the options of `Brama.call/3`. They are evaluated at each call, and
+  can use the function's arguments. A clause without a decorator inherits that of the first clause.
   `@decorate_all` applies to all functions after it.
 
-  The package `decorator` is not needed. In a module that also uses decorators of that package, it
-  applies this one, too, and its limits hold: see the migration page.
+  The package `decorator` is not needed. If a module also uses decorators of that package, the
+  package applies this one too, with its own limitations: see the migration page.
   """
+
+  # Elixir has no decorators, and a compiled function cannot be wrapped in place. So this module
+  # uses two compiler callbacks:
+  #
+  #   1. `__on_definition__/6` records the source of each clause, with the decorators above it.
+  #   2. `__before_compile__/1` deletes each decorated function, and defines its clauses again with
+  #      their bodies inside `Brama.call/3`.
+  #
+  # The usual way, `defoverridable`, would change what `super` means in a decorated function.
 
   alias Brama.Outcome.Response
 
@@ -34,6 +43,7 @@ defmodule Brama.Decorator do
 
   @doc false
   @spec circuit_breaker(Macro.t(), Macro.t(), term()) :: Macro.t()
+  # Wraps a body in a guarded call. The package `decorator` requires this name and signature.
   def circuit_breaker(opts, body, _context) do
     quote do
       opts = unquote(opts)
@@ -73,81 +83,25 @@ defmodule Brama.Decorator do
   @doc false
   @spec __on_definition__(Macro.Env.t(), atom(), atom(), list(), list(), keyword() | nil) ::
           term()
+  # Step 1: records the source of a clause. `body` is `nil` for a function head without a body.
   def __on_definition__(%{module: module} = env, _kind, name, args, guards, body) do
-    if not List.keymember?(Module.get_attribute(module, :on_definition), Decorator.Decorate, 0) do
+    if not uses_decorator_package?(module) do
       decorators =
         Module.delete_attribute(module, :decorate) ++ Module.get_attribute(module, :decorate_all)
 
       options = Enum.map(decorators, fn {__MODULE__, :circuit_breaker, [opts]} -> opts end)
-      code = inline_attributes([options, args, guards, body], module)
-      Module.put_attribute(module, :brama_clauses, {{name, length(args)}, {env, code}})
+      [options, args, guards, body] = inline_attributes([options, args, guards, body], module)
+      clause = %{name: name, env: env, options: options, args: args, guards: guards, body: body}
+      Module.put_attribute(module, :brama_clauses, clause)
     end
   end
 
-  # Replaces the clauses of each decorated function. Each new clause is compiled with the aliases
-  # and imports of the old one, and `super` keeps its meaning. The functions for default arguments
-  # stay, and call the new clauses.
-  defmacro __before_compile__(%{module: module}) do
-    recorded = module |> Module.delete_attribute(:brama_clauses) |> Enum.reverse()
+  # That package reads `@decorate` itself, and calls `circuit_breaker/3` for each clause.
+  defp uses_decorator_package?(module),
+    do: List.keymember?(Module.get_attribute(module, :on_definition), Decorator.Decorate, 0)
 
-    for {function, recorded} <- Enum.group_by(recorded, &elem(&1, 0), &elem(&1, 1)),
-        Enum.any?(recorded, &decorated?/1),
-        {:v1, kind, _, defined} <- [Module.get_definition(module, function)],
-        clauses = last_clauses(Enum.reverse(recorded), length(defined), []),
-        Enum.any?(clauses, &decorated?/1) do
-      [{_, [inherited | _]} | _] = clauses
-      Module.delete_definition(module, function)
-
-      for {env, [options, args, guards, body]} <- clauses, body != nil do
-        body = Keyword.update!(body, :do, &keep_overridden(&1, defined))
-
-        definition =
-          redefine(kind, elem(function, 0), {env, [options, args, guards, body]}, inherited)
-
-        Code.eval_quoted(definition, [], %{env | function: nil})
-      end
-    end
-
-    nil
-  end
-
-  defp decorated?({_env, [options | _]}), do: options != []
-
-  # The clauses in effect, with their head. Earlier clauses were overridden, such as the defaults
-  # of `use GenServer`.
-  defp last_clauses([{_, [_, _, _, body]} = clause | earlier], count, found)
-       when count > 0 or body == nil,
-       do: last_clauses(earlier, if(body, do: count - 1, else: count), [clause | found])
-
-  defp last_clauses(_earlier, _count, found), do: found
-
-  # Before Elixir 1.18, the deletion of a function also removes the hidden one that its `super`
-  # calls, unless the new clauses refer to that.
-  defp keep_overridden(code, defined) do
-    for {_meta, _args, _guards, expanded} <- defined,
-        {:super, meta, args} when is_list(args) <- Macro.prewalker(expanded),
-        {:defp, name} <- [meta[:super]],
-        reduce: code do
-      code ->
-        quote do
-          _ = &(unquote(Macro.var(name, nil)) / unquote(length(args)))
-          unquote(code)
-        end
-    end
-  end
-
-  defp redefine(kind, name, {%{line: line}, [options, args, guards, body]}, inherited) do
-    args = Enum.map(args, &with({:\\, _, [pattern, _default]} <- &1, do: pattern))
-    options = Enum.reverse(if options == [], do: inherited, else: options)
-
-    head =
-      Enum.reduce(Enum.reverse([{name, [line: line], args} | guards]), &{:when, [], [&1, &2]})
-
-    guarded = Enum.reduce(options, body[:do], &circuit_breaker(&1, &2, nil))
-    {{:., [], [Kernel, kind]}, [line: line], [head, Keyword.replace!(body, :do, guarded)]}
-  end
-
-  # Clauses are defined again at the end of the module, where attributes can have other values.
+  # Step 2 runs at the end of the module, where an attribute can have another value. So each read of
+  # an attribute is replaced by its current value.
   defp inline_attributes(code, module) do
     Macro.prewalk(code, fn
       {:@, _, [{name, _, context}]} = read when is_atom(name) and is_atom(context) ->
@@ -159,4 +113,51 @@ defmodule Brama.Decorator do
         other
     end)
   end
+
+  # Step 2: replaces each function that has a decorated clause. The shorter arities that Elixir has
+  # generated for default arguments stay, and call the new clauses.
+  defmacro __before_compile__(%{module: module}) do
+    newest_first = Module.delete_attribute(module, :brama_clauses)
+
+    for {function, recorded} <- Enum.group_by(newest_first, &{&1.name, length(&1.args)}),
+        Enum.any?(recorded, &decorated?/1),
+        {:v1, kind, _meta, compiled} <- [Module.get_definition(module, function)],
+        clauses = clauses_in_effect(recorded, length(compiled), []),
+        Enum.any?(clauses, &decorated?/1) do
+      Module.delete_definition(module, function)
+
+      for clause <- clauses, clause.body != nil do
+        options = if decorated?(clause), do: clause.options, else: hd(clauses).options
+        # The clause's environment has the aliases and imports that applied where it was written.
+        Code.eval_quoted(guarded_clause(kind, clause, options), [], %{clause.env | function: nil})
+      end
+    end
+
+    nil
+  end
+
+  defp decorated?(clause), do: clause.options != []
+
+  # Takes the newest `count` clauses and their function head, and returns them in source order.
+  # Older ones were replaced through `defoverridable`, such as the defaults of `use GenServer`.
+  defp clauses_in_effect([%{body: nil} = head | older], count, found),
+    do: clauses_in_effect(older, count, [head | found])
+
+  defp clauses_in_effect([clause | older], count, found) when count > 0,
+    do: clauses_in_effect(older, count - 1, [clause | found])
+
+  defp clauses_in_effect(_older, _count, found), do: found
+
+  # Builds `def name(args) when guards, do: Brama.call(.., fn -> body end, ..)`, or the same `defp`.
+  # A `rescue` or `after` of the clause stays outside the guarded call.
+  defp guarded_clause(kind, clause, options) do
+    meta = [line: clause.env.line]
+    call = {clause.name, meta, Enum.map(clause.args, &without_default/1)}
+    head = Enum.reduce(Enum.reverse([call | clause.guards]), &{:when, [], [&1, &2]})
+    guarded = List.foldr(options, clause.body[:do], &circuit_breaker(&1, &2, nil))
+    {{:., [], [Kernel, kind]}, meta, [head, Keyword.replace!(clause.body, :do, guarded)]}
+  end
+
+  defp without_default({:\\, _meta, [pattern, _default]}), do: pattern
+  defp without_default(pattern), do: pattern
 end

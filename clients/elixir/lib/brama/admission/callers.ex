@@ -82,9 +82,6 @@ defmodule Brama.Admission.Callers do
   def starter do
     List.first(Process.get(:"$callers", [])) ||
       with {:parent, pid} <- Process.info(self(), :parent), do: if(is_pid(pid), do: pid)
-  rescue
-    # Before OTP 25, a process does not know its parent.
-    ArgumentError -> nil
   end
 
   @doc "The processes that have running calls, or hold a permit of `available?`."

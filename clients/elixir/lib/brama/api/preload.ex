@@ -6,17 +6,15 @@ defmodule Brama.API.Preload do
   alias Brama.Base.Settings
 
   @common [:calendar, :gen_tcp, :inet_tcp, :elixir_json, Integer, Stream.Reducers] ++
-            [String.Chars.Integer, List.Chars.BitString]
+            [JSON, JSON.Encoder.Map, String.Chars.Integer, List.Chars.BitString]
 
   @doc "A module that this version of Elixir or OTP lacks is no error."
   @spec run() :: term()
   def run do
-    %{json: json, endpoints: endpoints} = Settings.get()
+    %{endpoints: endpoints} = Settings.get()
     tls = if Enum.any?(endpoints, &(&1.scheme == "https")), do: tls_client(), else: []
 
-    :code.ensure_modules_loaded(
-      [Module.concat(json, Encoder.Map) | @common] ++ modules(:brama) ++ tls
-    )
+    :code.ensure_modules_loaded(@common ++ modules(:brama) ++ tls)
   end
 
   defp tls_client do

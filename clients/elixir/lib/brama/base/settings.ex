@@ -70,7 +70,6 @@ defmodule Brama.Base.Settings do
       endpoints: Enum.shuffle(endpoints),
       tls: files,
       token: token,
-      json: json(),
       client: client()
     }
   end
@@ -105,13 +104,6 @@ defmodule Brama.Base.Settings do
       is_binary(text) -> fn -> {:ok, text} end
       true -> invalid!("token must be a string")
     end
-  end
-
-  defp json do
-    candidates = if Version.match?(System.version(), ">= 1.18.0"), do: [JSON], else: [Jason]
-
-    Enum.find(candidates, &Code.ensure_loaded?/1) ||
-      invalid!("before Elixir 1.18, add :jason to the dependencies")
   end
 
   defp client do

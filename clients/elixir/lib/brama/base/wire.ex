@@ -1,17 +1,15 @@
 defmodule Brama.Base.Wire do
   @moduledoc false
   # The JSON of messages, and the ids in them: "Encoding" in docs/internals/protocol.md. A decoded
-  # message is a map with texts as keys.
-
-  alias Brama.Base.Settings
+  # message is a map with strings as keys.
 
   @spec encode(map()) :: String.t()
-  def encode(message), do: Settings.get().json.encode!(message)
+  def encode(message), do: JSON.encode!(message)
 
-  @doc "The message, or `nil` if the text is no JSON object."
+  @doc "The message, or `nil` if the text is not a JSON object."
   @spec decode(binary()) :: map() | nil
   def decode(text) do
-    case Settings.get().json.decode(text) do
+    case JSON.decode(text) do
       {:ok, %{} = json} -> json
       _ -> nil
     end

@@ -206,7 +206,7 @@ defmodule Brama.Outcome.Facts.Shape do
   defp parse([char | _] = body) when char in ~c"{<", do: parse(Headers.text(body, @max_body))
 
   defp parse("{" <> _ = body) when byte_size(body) <= @max_body do
-    with %{json: json} <- Settings.get(), {:ok, parsed} <- json.decode(body) do
+    with %{standalone: false} <- Settings.get(), {:ok, parsed} <- JSON.decode(body) do
       parsed
     else
       _ -> nil
