@@ -35,7 +35,7 @@ func (c *Call) judge(response *http.Response, isFailure func(*http.Response) boo
 		c.end(outcome.Outcome{Kind: outcome.Ignored})
 	case failed:
 		o := c.classify(&Failure{Err: &StatusError{status}, RetryAfter: outcome.RetryAfter(response.Header)}, response)
-		if o.IsWrongRequest(false) {
+		if o.IsClientError(false) {
 			o.Facts = nil // They would spare what the program's own rule has made a failure.
 		}
 		c.end(o)

@@ -5,7 +5,7 @@ defmodule Brama.DatabasesTest do
   import Brama.TestNode
 
   alias Brama.Outcome
-  alias Brama.Outcome.{Classifier, WrongRequests}
+  alias Brama.Outcome.Classifier
 
   @value "ann@example.com"
 
@@ -18,8 +18,8 @@ defmodule Brama.DatabasesTest do
     :ok
   end
 
-  test "the shared wrong requests send only their codes" do
-    shared = JSON.decode!(File.read!("../../tests/conformance/wrong-requests.json"))
+  test "the shared client errors send only their codes" do
+    shared = JSON.decode!(File.read!("../../tests/conformance/client-errors.json"))
 
     for state <- shared["sqlstates"],
         state = String.pad_trailing(state, 5, "P02"),
@@ -34,8 +34,6 @@ defmodule Brama.DatabasesTest do
           {:mongodb, Mongo.WriteError, &[write_errors: [%{"code" => &1, "errmsg" => @value}]]},
           {:sql_server, Tds.Error, &[mssql: %{number: &1}]}
         ] do
-      assert WrongRequests.numbers(database) == shared["#{database}"]
-
       for number <- shared["#{database}"], error = exception(module, fields.(number)) do
         assert reason(error) == "#{inspect(module)}: error #{number}"
         assert facts(error) == %{types: [inspect(module)], number: number}

@@ -29,6 +29,7 @@
 
 mod advice;
 mod backlog;
+mod client_errors;
 mod decide;
 mod failure_rule;
 mod gate;
@@ -53,7 +54,6 @@ mod ticket;
 mod unanswered;
 mod update;
 mod view;
-mod wrong_requests;
 
 pub use self::decide::{Inside, Next, Verdict, Wait};
 pub use self::gate::{Effects, Gate, OnUnreachable, Settings};

@@ -129,7 +129,7 @@ func (g *Gate) refreshBreaker(now base.Instant) {
 
 // spares reports whether o is a wrong request for which no user has a rule.
 func (g *Gate) spares(o *outcome.Outcome) bool {
-	return o.Kind == outcome.Failed && o.IsWrongRequest(g.MayBeAdaptive()) && !g.view.hasOwnRule(o.Class)
+	return o.Kind == outcome.Failed && o.IsClientError(g.MayBeAdaptive()) && !g.view.hasOwnRule(o.Class)
 }
 
 // endLocalProbe closes the breaker after a successful probe, and opens it again after a failed one.

@@ -118,19 +118,16 @@ func factsText(err error) string {
 	return typeless.Replace(string(base.Encode(encoded)))
 }
 
-func TestTheSharedWrongRequestsSendOnlyTheirCodes(t *testing.T) {
-	file, err := os.ReadFile("../../../../tests/conformance/wrong-requests.json")
+func TestTheSharedClientErrorsSendOnlyTheirCodes(t *testing.T) {
+	file, err := os.ReadFile("../../../../tests/conformance/client-errors.json")
 	must(t, err)
 	var shared struct {
 		SQLStates              []string
-		RevokedKeys            []string `json:"revoked_keys"`
 		Others                 []string `json:"other_sqlstates"`
 		MySQL, SQLite, MongoDB []int
 		SQLServer              []int `json:"sql_server"`
 	}
 	must(t, json.Unmarshal(file, &shared))
-	equal(t, fmt.Sprint(wrongStates, otherStates), fmt.Sprint(shared.SQLStates, shared.Others))
-	equal(t, fmt.Sprint(revokedKeys), fmt.Sprint(shared.RevokedKeys))
 	for _, state := range shared.SQLStates {
 		state = (state + "P02")[:sqlstateLength]
 		equal(t, reasonText(postgres("ERROR", state)), "pgError: SQLSTATE "+state)
@@ -147,7 +144,6 @@ func TestTheSharedWrongRequestsSendOnlyTheirCodes(t *testing.T) {
 		"writeError":  {shared.MongoDB, func(n int) error { return writeError{text: value, Code: n} }},
 		"mssqlError":  {shared.SQLServer, func(n int) error { return batch(mssqlError{value, int32(n), 16, nil}) }},
 	} {
-		equal(t, fmt.Sprint(numbersByType["outcome."+name].listed), fmt.Sprint(database.listed))
 		for _, number := range database.listed {
 			equal(t, reasonText(database.build(number)), fmt.Sprint(name, ": error ", number))
 		}

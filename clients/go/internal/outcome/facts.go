@@ -45,7 +45,7 @@ func (f chainFacts) equals(other chainFacts) bool {
 
 // repeats reports whether the facts say no more than the class.
 func (f chainFacts) repeats(class string) bool {
-	if f.isWrongRequest() {
+	if f.isClientError() {
 		return false // By its class alone, it would be a failure that the program has stated.
 	}
 	if statusClasses[f.status] == class {

@@ -77,7 +77,7 @@ type shape struct {
 	isOfDatabase bool
 	types        typeList
 	// numbers is nil unless the type is that of a known database with numbers.
-	numbers *wrongNumbers
+	numbers *clientErrorNumbers
 	// driver is 0 unless the type has facts outside its members.
 	driver driver
 }
@@ -120,7 +120,7 @@ func shapeOf(t reflect.Type) *shape {
 	if t.Implements(errorType) {
 		s.addGetters(t)
 		s.types, s.driver = typesOf(t), driverOf(t)
-		s.numbers = wrongNumbersOf(s.types)
+		s.numbers = clientErrorNumbersOf(s.types)
 		s.isOfDatabase = s.hasStateAsCode || s.numbers != nil ||
 			slices.ContainsFunc(s.members, func(m member) bool { return m.role == roleSQLState })
 	}

@@ -44,7 +44,7 @@ func (r *refusals) note(err error, said *statement, wrapsRefusal bool) {
 	switch {
 	case numbers.has(said.number):
 		r.add(err, ": error "+strconv.Itoa(said.number))
-	case isWrongState(said.sqlstate) && !said.fatal:
+	case isClientErrorState(said.sqlstate) && !said.fatal:
 		r.add(err, ": SQLSTATE "+said.sqlstate)
 	case quotingTypes[qualifiedName(reflect.TypeOf(err))]:
 		r.add(err, "")

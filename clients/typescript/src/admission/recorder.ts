@@ -7,7 +7,7 @@
 import type { Outcome } from "../base/hooks.js";
 import type * as wire from "../base/wire.js";
 import type { Failure } from "../outcome/failure.js";
-import { isWrongClass, isWrongRequest } from "../outcome/wrong-requests.js";
+import { isClientError, isClientErrorClass } from "../outcome/client-errors.js";
 import type { GateContext } from "./context.js";
 import { Load } from "./load.js";
 import type { OfflineBreaker } from "./offline-breaker.js";
@@ -187,7 +187,7 @@ export class Recorder {
 
   /** Whether it is a wrong request for which no user has a rule. */
   private isSpared({ errorClass, facts, retryAfter }: Failure): boolean {
-    const isWrong = facts ? isWrongRequest(facts) : this.state.isAdaptive && isWrongClass(errorClass);
+    const isWrong = facts ? isClientError(facts) : this.state.isAdaptive && isClientErrorClass(errorClass);
     return isWrong && !retryAfter && !this.state.view.classes.counts(errorClass);
   }
 

@@ -21,7 +21,7 @@ import { boundRetryAfter, parseRetryAfter } from "./retry-after.js";
 import { withoutStatement } from "./statements.js";
 import { isWord, typesOf } from "./type-names.js";
 import { typeReasonOf } from "./type-reason.js";
-import { isWrongRequest, wrongRequestIn } from "./wrong-requests.js";
+import { clientErrorIn, isClientError } from "./client-errors.js";
 
 export { parseRetryAfter };
 
@@ -107,7 +107,7 @@ export function describeError(error: unknown, choices: Choices = {}): Failure {
   const search = (owner: unknown): Chain[] =>
     owner === error ? (chains ??= chainsOf(error)) : chainsOf(owner);
   const needsText = choices.reason === undefined;
-  const found = examine(error, () => (needsText ? wrongRequestIn(search(error)) : undefined));
+  const found = examine(error, () => (needsText ? clientErrorIn(search(error)) : undefined));
   const ownClass = (choices.isTimeout ? TIMEOUT : found.errorClass) ?? "";
   const derived = choices.errorClass ?? ownClass;
   // A rule that ignores the derived class wins over one for the type.
@@ -143,7 +143,7 @@ function factsOf(
   if (retryAfter > 0)
     for (const each of facts.members ?? [facts]) each.retry_after_ms ??= boundRetryAfter(retryAfter);
   // Only its facts tell a wrong request from a failure that the program has stated.
-  if (isWrongRequest(facts)) {
+  if (isClientError(facts)) {
     const isSpared =
       !choices.isStated || (choices.isAdaptive && facts.status !== 401 && facts.status !== 403);
     return isSpared ? facts : undefined;
@@ -163,10 +163,10 @@ function className(text: string): string {
   return /^[ -~]{0,64}$/.test(text) ? text : cut(text, MAX_CLASS).replace(NO_TEXT, " ");
 }
 
-/** `findWrongRequest` gives what replaces the message, if a database has refused the request. */
+/** `findClientError` gives what replaces the message, if a database has refused the request. */
 function examine(
   error: unknown,
-  findWrongRequest: () => string | undefined,
+  findClientError: () => string | undefined,
 ): Choices & { text: string; type?: string | undefined; names?: string[] } {
   if (typeof error === "string") return { text: error };
   try {
@@ -174,7 +174,7 @@ function examine(
     const [thrown = {}, cause] = chain;
     const [type, status] = [typeOf(thrown), chain.map(responseStatus).find(isStatus)];
     // Many SDKs put the response's body into their messages, and databases quote values.
-    const answer = status && canHaveBody(chain) ? `HTTP status ${status}` : findWrongRequest();
+    const answer = status && canHaveBody(chain) ? `HTTP status ${status}` : findClientError();
     // pg calls its errors `error`.
     const shown = !status && type === "error" ? (typesOf(thrown)[0] ?? type) : type;
     // The message of fetch is only "fetch failed".
@@ -204,7 +204,7 @@ function examine(
     };
   } catch {
     // A getter has thrown.
-    return { text: findWrongRequest() ?? messageOf(error) };
+    return { text: findClientError() ?? messageOf(error) };
   }
 }
 

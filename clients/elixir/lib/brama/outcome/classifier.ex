@@ -5,7 +5,7 @@ defmodule Brama.Outcome.Classifier do
 
   alias Brama.{Log, Outcome}
   alias Brama.Base.{CallOptions, Settings, Text}
-  alias Brama.Outcome.{Facts, Failure, Refusal, Response, Summary, WrongRequests}
+  alias Brama.Outcome.{ClientErrors, Facts, Failure, Refusal, Response, Summary}
 
   @max_metadata_bytes 2_048
   @max_retry_after 30 * 86_400_000
@@ -116,7 +116,7 @@ defmodule Brama.Outcome.Classifier do
 
   defp with_findings(outcome, error, found) do
     facts = if not Settings.get().standalone, do: Facts.to_report(found, outcome.class)
-    outcome = %{outcome | wrong: WrongRequests.facts?(found)}
+    outcome = %{outcome | wrong: ClientErrors.facts?(found)}
     outcome = %{outcome | names: Failure.names(error), pool_timeout: Failure.pool_timeout?(error)}
 
     # By its class alone, a wrong request would be a failure that the program has stated.

@@ -3,11 +3,11 @@ defmodule Brama.Outcome.Refusal do
   # A database quotes the values that it refuses, and the text of a term has all its parts. This
   # module keeps those texts out of reasons: "Reasons" in docs/internals/protocol.md.
 
+  alias Brama.Outcome.ClientErrors
   alias Brama.Outcome.Facts.{Chains, Databases, Shape}
-  alias Brama.Outcome.WrongRequests
 
-  @quoting WrongRequests.quoting_types()
-  @codes WrongRequests.codes()
+  @quoting ClientErrors.quoting_types()
+  @codes ClientErrors.codes()
 
   @doc """
   What takes the place of the error in a reason, or `nil` if its own text can stay. If a group also
@@ -39,8 +39,8 @@ defmodule Brama.Outcome.Refusal do
     state = Databases.sqlstate(term)
 
     cond do
-      number in WrongRequests.numbers(database(term)) -> named(term, "error #{number}")
-      WrongRequests.state?(state) -> named(term, "SQLSTATE #{state}")
+      number in ClientErrors.numbers(database(term)) -> named(term, "error #{number}")
+      ClientErrors.state?(state) -> named(term, "SQLSTATE #{state}")
       (code = code(term)) in @codes -> named(term, code)
       true -> nil
     end

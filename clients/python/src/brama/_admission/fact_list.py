@@ -6,9 +6,9 @@ See "Items" in docs/internals/mechanisms.md.
 from typing import NamedTuple
 
 from .._base.wire import Json
+from .._outcome.client_errors import is_client_error
 from .._outcome.failure import TIMEOUT
 from .._outcome.verdict import MAX_FACTS_BYTES, NO_FACTS, TIMED_OUT, Facts, Failure
-from .._outcome.wrong_requests import is_wrong_request
 
 _MAX_ENTRIES = 16
 _MAX_NUMBER = 1_000_000_000
@@ -26,7 +26,7 @@ class _Entry(NamedTuple):
 
     def repeats_the_class(self) -> bool:
         """Whether the facts add nothing to the class, such as the status 503 to the class "503"."""
-        if is_wrong_request(self.facts):  # By its class alone, it would be an explicit failure.
+        if is_client_error(self.facts):  # By its class alone, it would be an explicit failure.
             return False
         if self.error_class == str(self.facts.status):
             return self.facts == Facts(self.facts.status)

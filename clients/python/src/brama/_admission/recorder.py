@@ -8,9 +8,9 @@ lock.
 from math import inf
 
 from .._base.wire import Json, Key
+from .._outcome.client_errors import is_client_error
 from .._outcome.failure import TIMEOUT
 from .._outcome.verdict import Failure, Kind
-from .._outcome.wrong_requests import is_wrong_request
 from .load import Load
 from .offline_breaker import OfflineBreaker, Window
 from .offline_calls import OfflineCalls
@@ -295,7 +295,7 @@ class Recorder:
     def _is_spared(self, failure: Failure) -> bool:
         """Whether it is a wrong request for which no user has a rule."""
         has_rule = self._state.view.has_own_rule(failure.error_class)
-        return not (failure.retry_after_ms or has_rule) and is_wrong_request(failure.facts)
+        return not (failure.retry_after_ms or has_rule) and is_client_error(failure.facts)
 
     def _share_of(self, failure: Failure | None) -> float:
         """The probability that a call with this end is sampled."""

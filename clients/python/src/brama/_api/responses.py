@@ -2,12 +2,12 @@
 
 from collections.abc import Callable, Mapping
 
+from .._outcome.client_errors import is_client_error
 from .._outcome.facts import retry_ms_of
 from .._outcome.failure import is_failure_status, is_rejection_by_proxy, parse_retry_after
 from .._outcome.results import Head, shape_of
 from .._outcome.unseen import READ_IT, RUN_IT
 from .._outcome.verdict import Facts, describe
-from .._outcome.wrong_requests import is_wrong_request
 from .attempt import Attempt
 
 
@@ -50,6 +50,6 @@ def _fail(attempt: Attempt, head: Head, retry_after: float | None, is_stated: bo
     facts = Facts(status, retry_after_ms=retry_ms_of(headers))
     # Its facts would spare a wrong request that the program's own rule has made a failure.
     counts = is_stated and (status in (401, 403) or not attempt.gate.state.report.load)
-    if 100 <= status < 600 and not (counts and is_wrong_request(facts)):
+    if 100 <= status < 600 and not (counts and is_client_error(facts)):
         failure.facts = facts
     attempt.end("failures", failure)

@@ -10,6 +10,7 @@ from typing import Any
 
 from .._base.log import log
 from .._rules import Rules
+from .client_errors import refusal_in
 from .facts import facts_of_group, findings_of, plain_findings
 from .failure import (
     TIMEOUT,
@@ -23,7 +24,6 @@ from .failure import (
 )
 from .reason import class_name
 from .verdict import NO_FACTS, TIMED_OUT, Facts, Failure, Verdict, describe
-from .wrong_requests import refusal_in
 
 # In a group of exceptions, the first of these decides.
 _WEIGHTS = ("failures", "successes", "ignored")
@@ -44,7 +44,7 @@ def classify_error(
                 failure.facts = TIMED_OUT if failure.error_class == TIMEOUT else facts
                 failure.summary = "" if rules.reasons == "text" else summary
                 if failure.facts != NO_FACTS or error.__context__ is not None:
-                    failure.text = _text_of_wrong_request(error, failure.facts) or failure.text
+                    failure.text = _text_of_client_error(error, failure.facts) or failure.text
         except Exception:
             failure = None
         if failure:
@@ -101,7 +101,7 @@ def _failure_of(rules: Rules, error: BaseException, in_block: bool) -> Failure |
         if (chosen := _ask(rules.reason, error, "reason", instead=text)) is not None:
             text, summary = str(chosen), ""
         else:
-            text = _text_of_wrong_request(error, found) or text_of(error, facts)
+            text = _text_of_client_error(error, found) or text_of(error, facts)
     failure = describe(text, named or error_class, retry_after)
     failure.summary = "" if rules.reasons == "text" else summary
     if not named:
@@ -109,7 +109,7 @@ def _failure_of(rules: Rules, error: BaseException, in_block: bool) -> Failure |
     return failure
 
 
-def _text_of_wrong_request(error: BaseException, facts: Facts) -> str:
+def _text_of_client_error(error: BaseException, facts: Facts) -> str:
     """The type and the number or SQLSTATE, if a database has refused the request. Else empty."""
     refusal, handled = refusal_in(facts), error.__context__
     # An error that is raised `from None`, or elsewhere, can still copy the handled one's text.

@@ -259,7 +259,7 @@ fn clients_hide_the_texts_of_exactly_the_wrong_requests() {
             .filter(|answer| answer.meaning == Meaning::WrongRequest);
         answers.flat_map(entries).map(T::to_string).collect()
     }
-    let shared: Value = serde_json::from_str(&read("tests/conformance/wrong-requests.json")).unwrap();
+    let shared: Value = serde_json::from_str(&read("tests/conformance/client-errors.json")).unwrap();
     let listed = |name: &str| -> BTreeSet<String> {
         let entries = shared[name].as_array().unwrap().iter();
         entries.map(|entry| entry.to_string().replace('"', "")).collect()
@@ -275,6 +275,19 @@ fn clients_hide_the_texts_of_exactly_the_wrong_requests() {
     assert_eq!(listed("sqlite"), sqlite);
     assert_eq!(listed("mongodb"), wrong(|answer| answer.mongodb));
     assert_eq!(listed("sql_server"), wrong(|answer| answer.sql_server));
+    for (list, meaning) in [
+        ("grpc_codes", Meaning::WrongRequest),
+        ("revoked_keys", Meaning::Failure),
+    ] {
+        for code in listed(list) {
+            let finding = facts(&code).judge();
+            assert_eq!(
+                (finding.meaning, finding.code.is_some()),
+                (meaning, true),
+                "{code}"
+            );
+        }
+    }
     for sqlstate in shared["other_sqlstates"].as_array().unwrap() {
         let text = format!("state={}", sqlstate.as_str().unwrap());
         assert_eq!(facts(&text).judge().meaning, Meaning::Failure);

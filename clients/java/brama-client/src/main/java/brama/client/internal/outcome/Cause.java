@@ -52,8 +52,8 @@ public record Cause(
       return false;
     }
     return facts == null
-        ? adaptive && WrongRequests.isWrongClass(errorClass)
-        : facts.chains().stream().allMatch(WrongRequests::isWrong);
+        ? adaptive && ClientErrors.isClientErrorClass(errorClass)
+        : facts.chains().stream().allMatch(ClientErrors::isClientError);
   }
 
   /** Returns what the fleet may read. */

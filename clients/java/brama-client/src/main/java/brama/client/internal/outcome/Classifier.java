@@ -141,10 +141,10 @@ public final class Classifier {
     if (status != 0) {
       boolean hides = message.isEmpty() || HttpErrors.canQuoteBody(error, message);
       return hides ? "HTTP status " + status : message;
-    } else if (!WrongRequests.canBeIn(error)) {
+    } else if (!ClientErrors.canBeIn(error)) {
       return message;
     }
-    String text = WrongRequests.textOf(error, facts != null ? facts : Chains.inError(error));
+    String text = ClientErrors.textOf(error, facts != null ? facts : Chains.inError(error));
     return text != null ? text : Databases.withoutDocuments(Reason.firstLine(message));
   }
 

@@ -97,7 +97,7 @@ public record Facts(List<Chain> chains, @Nullable Duration duration) {
       return new Facts(chains, took);
     } else if (took == null) {
       // By its class alone, a client error would be a failure that the program has stated.
-      return first.saysMoreThan(errorClass) || WrongRequests.isWrong(first) ? this : null;
+      return first.saysMoreThan(errorClass) || ClientErrors.isClientError(first) ? this : null;
     } else if (errorClass.equals(Failure.TIMEOUT)) {
       return new Facts(List.of(first.asTimeout()), took);
     }

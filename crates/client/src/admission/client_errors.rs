@@ -1,5 +1,6 @@
-//! Judges the answers that blame a request, and not the dependency. See "Offline breaker" in
-//! docs/internals/mechanisms.md.
+//! Recognizes client errors, such as a 404 or a duplicate key, so that holds and the offline
+//! breaker do not count them. The tables are those of the node, in brama-core. See "Offline
+//! breaker" in docs/internals/mechanisms.md.
 
 use brama_core::Name;
 use brama_core::policy::{ClassRule, Policy, class_entry};
@@ -20,8 +21,8 @@ impl Gate {
             return;
         };
         let is_wrong = match facts.members.as_slice() {
-            [] => is_wrong_request(facts),
-            members => members.iter().all(is_wrong_request),
+            [] => is_client_error(facts),
+            members => members.iter().all(is_client_error),
         };
         // The facts of a stated failure come from its text, and must not overrule the program.
         if is_wrong && failure.is_stated && (!self.is_adaptive() || matches!(facts.status, 401 | 403)) {
@@ -63,7 +64,7 @@ impl Gate {
 }
 
 /// One process cannot tell whether a 4xx hits all requests, so it counts only one that says so.
-fn is_wrong_request(facts: &Facts) -> bool {
+fn is_client_error(facts: &Facts) -> bool {
     let finding = facts.judge();
     let blames_request = matches!(facts.status, 400..500) && ![408, 429].contains(&facts.status);
     let says_more =

@@ -1,5 +1,13 @@
 package brama.client.internal.outcome;
 
+import static brama.client.internal.outcome.ClientErrorTables.GRPC_CODES;
+import static brama.client.internal.outcome.ClientErrorTables.MONGODB;
+import static brama.client.internal.outcome.ClientErrorTables.MYSQL;
+import static brama.client.internal.outcome.ClientErrorTables.OTHER_SQLSTATES;
+import static brama.client.internal.outcome.ClientErrorTables.REVOKED_KEYS;
+import static brama.client.internal.outcome.ClientErrorTables.SQLITE;
+import static brama.client.internal.outcome.ClientErrorTables.SQLSTATES;
+import static brama.client.internal.outcome.ClientErrorTables.SQL_SERVER;
 import static java.util.stream.Collectors.joining;
 
 import brama.client.internal.base.Throwables;
@@ -12,32 +20,17 @@ import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Knows wrong requests. Those of databases can quote a value: "Reasons" in protocol.md. The numbers
- * and the SQLSTATEs are a copy of tests/conformance/wrong-requests.json.
+ * Recognizes client errors, such as a 404 or a duplicate key, without asking the cluster. Holds and
+ * the offline breaker must not count them, and a reason must not repeat their texts, which can
+ * quote stored values: "Reasons" in protocol.md.
  */
-final class WrongRequests {
-  private static final Set<String> SQLSTATES =
-      Set.of("02000", "P0002", "23", "40002", "44000", "22", "40001", "40P01");
-  private static final Set<String> OTHER_SQLSTATES = Set.of("22000", "2200H");
+final class ClientErrors {
   private static final Set<String> VAGUE_SQLSTATES =
       Set.of("", "01000", "22000", "70100", "HY000", "S1000");
 
-  private static final Set<Integer> MYSQL =
-      Set.of(
-          1329, 1022, 1048, 1062, 1169, 1216, 1217, 1364, 1369, 1451, 1452, 1557, 1586, 1761, 1762,
-          1859, 3819, 4025, 1139, 1263, 1264, 1265, 1267, 1292, 1365, 1366, 1367, 1406, 1411, 1416,
-          1441, 1690, 3140, 1213, 3572);
-  private static final Set<Integer> SQLITE = Set.of(19, 18, 20);
-  private static final Set<Integer> MONGODB =
-      Set.of(121, 11000, 11001, 12582, 2, 14, 28, 40, 52, 53, 66, 241, 10334, 16755, 51091, 112);
-  private static final Set<Integer> SQL_SERVER =
-      Set.of(
-          515, 547, 2601, 2627, 220, 232, 241, 242, 245, 248, 2628, 8114, 8115, 8134, 8152, 8169,
-          1205, 3960);
-
   private static final String MONGODB_TYPE = "com.mongodb.MongoException";
 
-  /** The types of wrong requests whose text can have a key or a value. */
+  /** The types of client errors whose text can have a key or a value. */
   private static final Set<String> QUOTING_TYPES =
       Set.of(
           "io.r2dbc.spi.R2dbcDataIntegrityViolationException",
@@ -70,40 +63,16 @@ final class WrongRequests {
           "org.springframework.jdbc.CannotGetJdbcConnectionException",
           "org.springframework.transaction.CannotCreateTransactionException");
 
-  /** The codes with which providers refuse the key of a service, without case and underscores. */
-  static final Set<String> REVOKED_KEYS =
-      Set.of(
-          "accessdeniedexception",
-          "apikeyexpired",
-          "apikeyinvalid",
-          "authenticationerror",
-          "expiredtoken",
-          "expiredtokenexception",
-          "invalidapikey",
-          "invalidclient",
-          "invalidsignatureexception",
-          "invalidtoken",
-          "keyinvalid",
-          "unrecognizedclientexception");
-
   private static final Pattern CLIENT_ERROR = Pattern.compile("(?!40[13])4[0-9][0-9]");
-  private static final Set<String> GRPC_CODES =
-      Set.of(
-          "ABORTED",
-          "ALREADY_EXISTS",
-          "FAILED_PRECONDITION",
-          "INVALID_ARGUMENT",
-          "NOT_FOUND",
-          "OUT_OF_RANGE");
 
-  private WrongRequests() {}
+  private ClientErrors() {}
 
   /** Judges facts for holds and the offline breaker: "Offline" in protocol.md. */
-  static boolean isWrong(Chain chain) {
+  static boolean isClientError(Chain chain) {
     if (chain.timeout() || chain.network() || chain.retryAfter() != null) {
       return false;
     } else if (chain.status() != 0) {
-      return isWrongStatus(chain.status())
+      return isClientErrorStatus(chain.status())
           && chain.codes().stream()
               .map(code -> code.replace("_", "").toLowerCase(Locale.ROOT))
               .noneMatch(REVOKED_KEYS::contains);
@@ -111,14 +80,14 @@ final class WrongRequests {
     return (!chain.codes().isEmpty() && GRPC_CODES.contains(chain.codes().get(0))) || quotes(chain);
   }
 
-  /** Is {@link #isWrong} for a failure without facts. */
-  static boolean isWrongClass(String errorClass) {
+  /** Is {@link #isClientError} for a failure without facts. */
+  static boolean isClientErrorClass(String errorClass) {
     return CLIENT_ERROR.matcher(errorClass).matches()
-        ? isWrongStatus(Integer.parseInt(errorClass))
+        ? isClientErrorStatus(Integer.parseInt(errorClass))
         : GRPC_CODES.contains(errorClass);
   }
 
-  private static boolean isWrongStatus(int status) {
+  private static boolean isClientErrorStatus(int status) {
     return status / 100 == 4 && status != 408 && status != 429;
   }
 
@@ -129,13 +98,13 @@ final class WrongRequests {
 
   /** Returns the text that replaces the message of the error, or null if the message stays. */
   static @Nullable String textOf(Throwable error, Facts facts) {
-    if (facts.chains().stream().noneMatch(WrongRequests::quotes)
+    if (facts.chains().stream().noneMatch(ClientErrors::quotes)
         && Throwables.find(error, Databases::isBulkFailure) == null) {
       return null;
     }
     // The message of a group repeats those of all members, so it goes even if some are failures.
     return facts.chains().stream()
-        .map(WrongRequests::nameOf)
+        .map(ClientErrors::nameOf)
         .filter(name -> !name.isEmpty())
         .distinct()
         .collect(joining(", "));

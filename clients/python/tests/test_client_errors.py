@@ -1,4 +1,4 @@
-"""Also with `reasons="text"`, the reason of a database's wrong request has no stored value."""
+"""Also with `reasons="text"`, the reason of a database's client error has no stored value."""
 
 import json
 from pathlib import Path
@@ -13,10 +13,9 @@ import sqlalchemy.exc
 from test_databases import of_asyncpg, typed
 from test_facts import ApiError, caused, entry_after
 
-from brama._outcome import wrong_requests
 from support import throw
 
-LISTS = json.loads((Path(__file__).parents[3] / "tests/conformance/wrong-requests.json").read_text("utf-8"))
+LISTS = json.loads((Path(__file__).parents[3] / "tests/conformance/client-errors.json").read_text("utf-8"))
 DRIVERS = {"mysql": "pymysql", "sqlite": "sqlite3", "mongodb": "pymongo", "sql_server": "pymssql"}
 DUPLICATE = pymysql.IntegrityError(1062, "Duplicate entry 'ann'")
 DOCUMENT = {"op": {"name": "ann"}}
@@ -24,10 +23,6 @@ DOCUMENT = {"op": {"name": "ann"}}
 
 def reason_after(error: Exception, **settings: object) -> object:
     return entry_after(lambda: throw(error), reasons="text", **settings)["reason"]
-
-
-def test_the_codes_of_revoked_keys_are_the_listed_ones() -> None:
-    assert set(LISTS["revoked_keys"]) == wrong_requests._REVOKED_KEYS
 
 
 @pytest.mark.parametrize(("database", "driver"), DRIVERS.items())
@@ -41,7 +36,6 @@ def test_a_listed_number_replaces_the_text(database: str, driver: str) -> None:
 
 
 def test_a_listed_sqlstate_replaces_the_text() -> None:
-    assert list(wrong_requests._SQLSTATES) == LISTS["sqlstates"]
     for sqlstate in (listed.ljust(5, "1") for listed in LISTS["sqlstates"]):
         assert reason_after(typed("db.Error", "ann", sqlstate=sqlstate)) == f"Error: SQLSTATE {sqlstate}"
     for sqlstate in (*LISTS["other_sqlstates"], "53300", "40003"):

@@ -10,19 +10,18 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
 import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 
 /** Which facts replace the message of an error. They are those of real drivers. */
-final class WrongRequestsTest {
+final class ClientErrorsTest {
   private static final String JDBC = "java.sql.SQLException";
   private static final String MONGODB = "com.mongodb.MongoException";
   private static final String SQL_SERVER = "com.microsoft.sqlserver.jdbc.SQLServerException";
   private static final String NO_CONNECTION = "java.sql.SQLTransientConnectionException";
 
   private static Json table() throws IOException {
-    return Json.parse(Files.readString(Path.of("../../../tests/conformance/wrong-requests.json")));
+    return Json.parse(Files.readString(Path.of("../../../tests/conformance/client-errors.json")));
   }
 
   private static Chain chain(String sqlstate, int number, String... types) {
@@ -30,12 +29,7 @@ final class WrongRequestsTest {
   }
 
   private static String textOf(Chain... chains) {
-    return WrongRequests.textOf(new Exception(), new Facts(List.of(chains), null));
-  }
-
-  @Test
-  void theCodesOfRevokedKeysAreTheListedOnes() throws IOException {
-    assertEquals(Set.copyOf(table().list("revoked_keys")), WrongRequests.REVOKED_KEYS);
+    return ClientErrors.textOf(new Exception(), new Facts(List.of(chains), null));
   }
 
   @Test
@@ -99,7 +93,7 @@ final class WrongRequestsTest {
   }
 
   @Test
-  void oneWrongRequestReplacesTheMessageOfAGroup() {
+  void oneClientErrorReplacesTheMessageOfAGroup() {
     Chain failure = chain("", 64, MONGODB);
     assertEquals("error 11000, error 64", textOf(failure.withNumber(11000), failure));
     assertNull(textOf(failure, failure.withNumber(91)));

@@ -1,4 +1,4 @@
-/** The reason of a database's wrong request has no value, and that of a failure has its text. */
+/** The reason of a database's client error has no value, and that of a failure has its text. */
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
@@ -8,13 +8,13 @@ import { test } from "node:test";
 import { DatabaseError } from "pg";
 
 import { type Choices, describeError } from "../src/outcome/failure.js";
-import { isWrongRequest } from "../src/outcome/wrong-requests.js";
+import { isClientError } from "../src/outcome/client-errors.js";
 
 class MongoServerError extends Error {}
 
 const TEXT = "refused 'ann@example.com'";
 const LISTS = JSON.parse(
-  readFileSync(join(__dirname, "../../../../tests/conformance/wrong-requests.json"), "utf8"),
+  readFileSync(join(__dirname, "../../../../tests/conformance/client-errors.json"), "utf8"),
 ) as Record<keyof typeof DRIVERS, number[]> &
   Record<"sqlstates" | "other_sqlstates" | "revoked_keys", string[]>;
 const DRIVERS = {
@@ -50,10 +50,10 @@ test("each listed SQLSTATE and number replaces the text, and its neighbours do n
   }
 });
 
-test("a 401 is a wrong request, unless its code says that the key is revoked", () => {
-  assert.ok(isWrongRequest({ status: 401, codes: ["wrong_password"] }));
+test("a 401 is a client error, unless its code says that the key is revoked", () => {
+  assert.ok(isClientError({ status: 401, codes: ["wrong_password"] }));
   for (const code of LISTS.revoked_keys)
-    assert.ok(!isWrongRequest({ status: 401, codes: [code.toUpperCase()] }));
+    assert.ok(!isClientError({ status: 401, codes: [code.toUpperCase()] }));
 });
 
 test("wrappers, groups and the types of ORMs have no value", () => {
