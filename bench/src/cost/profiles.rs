@@ -1,9 +1,9 @@
 //! What the largest number of profiles costs after a change of bindings.
 
 use brama_core::command::{Due, PutProfile};
+use brama_core::layers::profile::Profile;
 use brama_core::limits::{MAX_ALL_BINDINGS, MAX_PROFILES, MAX_REPORT_ITEMS};
 use brama_core::policy::Policy;
-use brama_core::policy::profile::Profile;
 use brama_core::report::Outcome;
 use brama_core::selector::Selector;
 use brama_core::{CircuitName, Command, Metadata, Name};

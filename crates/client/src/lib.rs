@@ -89,7 +89,7 @@ pub use brama_core::event::incident::{
 pub use brama_core::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, ModeChange, RuleKind, ShadowStates,
 };
-pub use brama_core::policy::profile::{Profile, ProfileStatus};
+pub use brama_core::layers::profile::{Profile, ProfileStatus};
 pub use brama_core::policy::{
     AddedOption, ClassRule, ClassRules, EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions,
     InheritedOptions, Origin, Policy, PolicyChange, PolicyOption, Window,

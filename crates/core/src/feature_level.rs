@@ -56,7 +56,7 @@ impl FeatureLevel {
     pub const THIRD: Self = Self(3);
     /// Differences to the third level:
     ///
-    /// - [`Mode`](crate::status::mode::Mode)s, [`Profile`](crate::policy::profile::Profile)s, and
+    /// - [`Mode`](crate::status::mode::Mode)s, [`Profile`](crate::layers::profile::Profile)s, and
     ///   [`Bulk`](crate::command::bulk::Bulk) commands, with their events.
     /// - Policies have revisions, and a change can name the revision that it expects.
     /// - Effective policies say where each value comes from.
@@ -90,9 +90,9 @@ impl FeatureLevel {
     /// - Webhooks have a minimum duration and the format of PagerDuty, and send the end of each
     ///   start.
     /// - A bulk command can unregister circuits.
-    /// - Policies have [layers](crate::policy::layers), follow
-    ///   [deployments](crate::policy::deployment), and can be kept in
-    ///   [files](crate::policy::entries).
+    /// - Policies have [layers](crate::layers), follow
+    ///   [deployments](crate::layers::deployment), and can be kept in
+    ///   [files](crate::layers::entries).
     pub const EIGHTH: Self = Self(8);
     /// Differences to the eighth level:
     ///
@@ -102,13 +102,13 @@ impl FeatureLevel {
     /// - The controller also runs `adaptive`, which can limit the running calls.
     /// - The option `window_per_client`.
     /// - Pagers get outages, and events of suspensions have service and host.
-    /// - A circuit remembers its [releases](crate::policy::deployment::Release).
+    /// - A circuit remembers its [releases](crate::layers::deployment::Release).
     /// - Each change of a layer is audited, and `Configure` can clear only values set by hand.
     pub const NINTH: Self = Self(9);
     /// Differences to the ninth level:
     ///
     /// - One log entry examines the outages of a limited number of circuits.
-    /// - A [release that has lost](crate::policy::deployment::Release::has_lost) waits before it
+    /// - A [release that has lost](crate::layers::deployment::Release::has_lost) waits before it
     ///   applies again.
     /// - The classes `4xx` and `5xx` are [ranges of statuses](crate::policy::class_entry).
     /// - The incident of an adaptive circuit's outage outlasts silence, and ends with a success.
@@ -155,7 +155,7 @@ impl FeatureLevel {
     ///   Rules that were stored earlier keep replacing those of lower layers.
     /// - A cluster that begins at this level has a [lineage](crate::Machine::lineage).
     /// - A bulk command removes a closed circuit with an incident only by force.
-    /// - A process can declare its policy [by default](crate::policy::deployment::Claim). What an
+    /// - A process can declare its policy [by default](crate::layers::deployment::Claim). What an
     ///   operator has registered then stays, as set by hand.
     /// - A circuit counts the successes that were responses with a 4xx, and they are no regular
     ///   successes.

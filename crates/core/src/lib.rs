@@ -21,9 +21,12 @@ pub mod status;
 // Which circuits are meant.
 pub mod selector;
 
-// Who may do what, and which options apply.
+// Who may do what, and the options of a policy.
 pub mod access;
 pub mod policy;
+
+// Where the values of those options come from.
+pub mod layers;
 
 // What has happened.
 pub mod event;

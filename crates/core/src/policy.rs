@@ -1,7 +1,7 @@
 //! Policies of circuits, and how they are inherited.
 //!
 //! An option that is not set on the circuit is inherited: from its
-//! [profile], then from the runtime global policy, then from the bootstrap
+//! [profile](crate::layers::profile), then from the runtime global policy, then from the bootstrap
 //! defaults, then from the [built-in](built_in) values.
 
 use std::borrow::Cow;
@@ -13,13 +13,8 @@ pub mod built_in;
 mod change;
 mod class_rules;
 mod classes;
-pub mod deployment;
 mod effective;
-pub mod effects;
-pub mod entries;
-pub mod layers;
 mod origin;
-pub mod profile;
 pub mod relevance;
 mod setters;
 #[doc(hidden)]

@@ -1,7 +1,7 @@
 //! The key `bind` of a profile: conditions as `--bind` takes them, or tables for keys of metadata
 //! that such a text cannot hold.
 
-use brama_core::policy::profile::Profile;
+use brama_core::layers::profile::Profile;
 use brama_proto::convert::{self, parse_selector, selector_text};
 use brama_proto::v1;
 use toml_edit::{Item, TableLike, Value};

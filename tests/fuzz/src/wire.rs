@@ -8,7 +8,7 @@ use brama_core::command::bulk::{Bulk, BulkAction};
 use brama_core::command::reply::Reply;
 use brama_core::command::{Bootstrap, Caller, Configure, PutProfile, Register, RemoveProfile, SetMode};
 use brama_core::format::codec;
-use brama_core::policy::profile::ProfileStatus;
+use brama_core::layers::profile::ProfileStatus;
 use brama_core::policy::{AddedOption, PolicyOption};
 use brama_core::{Batch, ClusterTime, Command, FeatureLevel, Machine, Refusal};
 use brama_proto::{DESCRIPTORS, VOCABULARY, convert, internal, v1};

@@ -1,7 +1,7 @@
 //! Profiles: policies for all circuits that match.
 
 use brama_core::Name;
-use brama_core::policy::profile::{Profile, ProfileStatus};
+use brama_core::layers::profile::{Profile, ProfileStatus};
 use brama_proto::v1;
 
 use crate::base::wire::from_proto;

@@ -7,10 +7,10 @@ use brama_core::command::{
     Bootstrap, Caller, CircuitId, Configure, Register, Registrant, ReportBatch, ReportItem, SetMode,
 };
 use brama_core::format::snapshot::Frozen;
+use brama_core::layers::Target;
+use brama_core::layers::entries::{Apply, Entry};
 use brama_core::limits::Limits;
 use brama_core::policy::Policy;
-use brama_core::policy::entries::{Apply, Entry};
-use brama_core::policy::layers::Target;
 use brama_core::report::Outcome::{self, Failure, Success};
 use brama_core::status::mode::Mode;
 use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine, Summary};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::event::incident::OngoingIncident;
-use crate::policy::deployment::Declarer;
+use crate::layers::deployment::Declarer;
 use crate::policy::{ClassRules, OptionSet, Policy};
 use crate::status::mode::ModeSetting;
 use crate::webhook::Outage;

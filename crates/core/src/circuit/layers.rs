@@ -1,11 +1,11 @@
-//! How a circuit stores the [layers](crate::policy::layers) of its policy.
+//! How a circuit stores the [layers](crate::layers) of its policy.
 
 use std::sync::Arc;
 
 use super::Circuit;
 use super::controls::Registration;
-use crate::policy::deployment::Declarer;
-use crate::policy::layers::{Layers, Settings};
+use crate::layers::deployment::Declarer;
+use crate::layers::{Layers, Settings};
 
 impl Circuit {
     /// `file`: the values of its entry.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bulk::BulkStatus;
 use super::query::{Availability, CircuitStatus};
-use crate::policy::entries::EntryChange;
+use crate::layers::entries::EntryChange;
 use crate::policy::{EffectivePolicy, Policy};
 use crate::status::state::StateName;
 use crate::types::ids::PermitId;

@@ -18,7 +18,7 @@ use super::memory::Memory;
 use crate::event::incident::{Ending, LimitEffect, SuspendedFleet, Trigger};
 use crate::event::{DecidingRule, RuleKind};
 use crate::feature_level::FeatureLevel;
-use crate::policy::deployment::ReleaseChoice;
+use crate::layers::deployment::ReleaseChoice;
 use crate::report::NoAnswers;
 use crate::status::division::Division;
 use crate::status::shedding::{ALL_CALLS, RunningLimit, Shedding, SheddingCause};

@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::incident::Incident;
 use crate::access::TokenInfo;
+use crate::layers::LayerChange;
 use crate::policy::PolicyChange;
-use crate::policy::layers::LayerChange;
 use crate::report::{ReportDetails, Summary};
 use crate::status::condition::Condition;
 use crate::status::mode::Mode;

@@ -45,8 +45,8 @@ use crate::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, ModeChange, RuleKind, ShadowStates,
 };
 use crate::feature_level::{self, FeatureLevel};
+use crate::layers::profile::Profile;
 use crate::limits::Limits;
-use crate::policy::profile::Profile;
 use crate::policy::{
     AddedOption, ClassRule, EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions, InheritedOptions, Origin,
     Policy, PolicyOption, Window,
@@ -312,8 +312,8 @@ fn every_variant_is_pinned() {
             .chain(fourteenth::batch().commands)
             .chain(layers.commands.clone()),
     );
-    check::<crate::policy::layers::Target>(&layers.commands);
-    check::<crate::policy::entries::Action>(&layered);
+    check::<crate::layers::Target>(&layers.commands);
+    check::<crate::layers::entries::Action>(&layered);
     check::<crate::webhook::Action>(with_seventh());
     check::<crate::webhook::Step>(with_seventh().chain(webhooks::commands(newest)));
     check::<crate::webhook::Format>(with_seventh().chain(webhooks::commands(newest)));

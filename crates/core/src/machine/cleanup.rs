@@ -11,7 +11,7 @@
 //!
 //! The own threshold is the longer one if an operator has configured the circuit, and otherwise
 //! `inactive_threshold`. A [stall](crate::types::stalls) of the cluster is no idle time. What an
-//! operator has set [is kept](super::kept_settings).
+//! operator has set [is kept](super::layers::kept_settings).
 
 use super::{Machine, PolicyResolver};
 use crate::circuit::{Circuit, State};

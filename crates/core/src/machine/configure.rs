@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use super::Machine;
-use super::profiles::check_revision;
+use super::layers::profiles::check_revision;
 use crate::circuit::Circuit;
 use crate::command::reply::{Answer, Refusal, Reply};
 use crate::command::{Caller, Configure};
 use crate::event::{Cause, Event, EventDetails, EventKind};
-use crate::policy::layers::{LayerChange, LayerKind, Layers, Settings, Target};
+use crate::layers::{LayerChange, LayerKind, Layers, Settings, Target};
 use crate::policy::{AddedOption, EffectivePolicy, OptionSet, Policy, PolicyChange, PolicyOption};
 use crate::types::ids::{CircuitId, CircuitName};
 

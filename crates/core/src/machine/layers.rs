@@ -1,4 +1,18 @@
-//! Reads and stores the [layers](crate::policy::layers) of circuits, profiles and the cluster.
+//! Applies the commands that change the [layers](crate::layers) of policies.
+//!
+//! This file reads and stores the layers of circuits, profiles and the cluster. Its modules handle
+//! profiles, policy files, deployments, and the settings that outlive a removed circuit.
+
+pub(super) mod deployments;
+mod effects;
+mod entries;
+mod entry_plan;
+mod export;
+mod kept_changes;
+pub(super) mod kept_settings;
+pub(super) mod profiles;
+mod removed;
+mod unmatched;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +22,7 @@ use crate::circuit::Circuit;
 use crate::circuit::controls::Registration;
 use crate::command::Caller;
 use crate::event::{Cause, Event, EventDetails, EventKind};
-use crate::policy::layers::{Field, Hiding, Layer, LayerChange, LayerKind, Layers, Settings, Target};
+use crate::layers::{Field, Hiding, Layer, LayerChange, LayerKind, Layers, Settings, Target};
 use crate::policy::{ClassRules, OptionSet, Policy, PolicyChange};
 use crate::types::ids::{CircuitId, CircuitName};
 

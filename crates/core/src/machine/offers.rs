@@ -12,7 +12,7 @@ use crate::command::Caller;
 use crate::command::offer::Offer;
 use crate::controller::memory::UsualAnswers;
 use crate::event::{Cause, Event, EventKind};
-use crate::policy::layers::Target;
+use crate::layers::Target;
 use crate::status::mode::Mode;
 use crate::types::ids::{CircuitId, Name};
 use crate::types::time::ClusterTime;

@@ -1,11 +1,11 @@
-//! The [entries](crate::policy::entries) of a cluster.
+//! The [entries](crate::layers::entries) of a cluster.
 
 use std::sync::Arc;
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::policy::layers::{Settings, Target};
+use crate::layers::{Settings, Target};
 use crate::types::ids::Name;
 
 /// All entries. Its clone is O(1).

@@ -9,9 +9,9 @@ use std::cmp::Reverse;
 
 use crate::circuit::Circuit;
 use crate::circuit::policy_source::PolicySource;
+use crate::layers::profile::ProfileStatus;
 use crate::limits::MAX_BASES;
 use crate::policy::Policy;
-use crate::policy::profile::ProfileStatus;
 use crate::types::ids::CircuitName;
 use crate::types::metadata::Metadata;
 

@@ -44,7 +44,7 @@ pub struct ClientName {
     pub service: Box<str>,
     /// The host of the client, or else the address from which it connects.
     pub host: Box<str>,
-    /// The [hash](crate::policy::deployment::instance_hash) of the instance that the client states.
+    /// The [hash](crate::layers::deployment::instance_hash) of the instance that the client states.
     /// Only sessions have it, and events do not.
     #[serde(with = "crate::feature_level::since_13_or_left_out")]
     pub instance: Option<u64>,

@@ -4,8 +4,8 @@ use crate::command::reply::Refusal;
 use crate::command::{Caller, Command, Configure, Register, SetLimits};
 use crate::controller::decision::{Action, Decision, MAX_CLIENTS};
 use crate::controller::memory::MAX_VICTIMS;
+use crate::layers::deployment::MAX_RELEASES;
 use crate::limits::{Limits, MAX_CALLER_BYTES, MAX_FIRE, MAX_OFFERED};
-use crate::policy::deployment::MAX_RELEASES;
 use crate::policy::{AddedOption, EffectivePolicy, GlobalOptions, Policy, PolicyOption};
 use crate::validation::check_reason;
 

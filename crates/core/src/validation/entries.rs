@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use super::text::check_name;
 use crate::command::reply::Refusal;
+use crate::layers::entries::{Apply, Entry};
+use crate::layers::profile::Profile;
+use crate::layers::{Settings, Target};
 use crate::limits::{MAX_APPLIED, MAX_PROFILES, MAX_TOKEN_SCOPES};
-use crate::policy::entries::{Apply, Entry};
-use crate::policy::layers::{Settings, Target};
-use crate::policy::profile::Profile;
 
 impl Apply {
     /// Checks the number of circuits and profiles in one request.

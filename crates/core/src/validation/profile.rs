@@ -2,8 +2,8 @@
 
 use crate::command::reply::Refusal;
 use crate::command::{PutProfile, RemoveProfile};
+use crate::layers::profile::Profile;
 use crate::limits::MAX_BINDINGS;
-use crate::policy::profile::Profile;
 use crate::validation::text::check_name;
 
 impl PutProfile {

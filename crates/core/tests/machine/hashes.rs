@@ -12,7 +12,7 @@ use brama_core::command::{
     Bootstrap, Caller, CircuitId, Configure, CreateToken, Due, PermitId, PutProfile, RecordAction,
     RemoveProfile, ReportBatch, ReportItem, RevokeToken, SessionStamp, SetMode,
 };
-use brama_core::policy::profile::Profile;
+use brama_core::layers::profile::Profile;
 use brama_core::policy::{AddedOption, ClassRule, Expiry, ExpiryStrategy, Policy, Window};
 use brama_core::report::{ReportDetails, Sample};
 use brama_core::selector::Selector;

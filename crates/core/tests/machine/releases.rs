@@ -2,8 +2,8 @@
 
 use brama_core::command::Declare;
 use brama_core::controller::decision::{Action, Decision};
+use brama_core::layers::deployment::{MAX_RELEASES, Process, ReleaseChoice, Rollout};
 use brama_core::policy::Policy;
-use brama_core::policy::deployment::{MAX_RELEASES, Process, ReleaseChoice, Rollout};
 use brama_core::{Command, FeatureLevel};
 
 use crate::support::{Driver, TERM, name, register};

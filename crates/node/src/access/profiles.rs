@@ -2,7 +2,7 @@
 
 use brama_core::Machine;
 use brama_core::access::Rights;
-use brama_core::policy::profile::Profile;
+use brama_core::layers::profile::Profile;
 use brama_proto::v1;
 use brama_raft::Replica;
 

@@ -12,8 +12,8 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use brama_core::access::Rights;
 use brama_core::command::{ReportBatch, ReportItem, SessionStamp};
+use brama_core::layers::deployment::{SETTLED_MS, instance_hash};
 use brama_core::limits::MAX_CALLER_BYTES;
-use brama_core::policy::deployment::{SETTLED_MS, instance_hash};
 use brama_core::selector::Selector;
 use brama_core::types::text::cut;
 use brama_core::{CircuitName, ClusterTime, Machine};

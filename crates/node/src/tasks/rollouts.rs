@@ -1,6 +1,6 @@
 //! Lets the policy of the code follow the processes that run, while this node is the leader.
 //!
-//! A circuit lists the [releases](brama_core::policy::deployment::Release) of its service. The
+//! A circuit lists the [releases](brama_core::layers::deployment::Release) of its service. The
 //! leader asks all nodes which processes are connected, and chooses the newest release that has
 //! one.
 //!
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 use brama_core::command::CircuitId;
 use brama_core::controller::decision::{Action, Decision};
-use brama_core::policy::deployment::{Release, ReleaseChoice, Rollout, SETTLED_MS};
+use brama_core::layers::deployment::{Release, ReleaseChoice, Rollout, SETTLED_MS};
 use brama_core::{CircuitName, Machine, Name};
 use brama_proto::{convert, v1};
 use brama_raft::Replica;
@@ -221,7 +221,7 @@ impl Review {
 #[cfg(test)]
 mod tests {
     use brama_core::ClusterTime;
-    use brama_core::policy::deployment::Process;
+    use brama_core::layers::deployment::Process;
 
     use super::*;
 

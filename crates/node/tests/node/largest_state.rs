@@ -9,8 +9,8 @@ use brama_core::command::{
 };
 use brama_core::controller::decision::{Action, Decision, MAX_CLIENTS};
 use brama_core::event::{DecidingRule, RuleKind};
+use brama_core::layers::deployment::{MAX_RELEASES, Process};
 use brama_core::limits::*;
-use brama_core::policy::deployment::{MAX_RELEASES, Process};
 use brama_core::policy::{ClassRule, Policy, Window};
 use brama_core::report::{CallResults, Order, Outcome, ReportDetails};
 use brama_core::status::mode::Mode;

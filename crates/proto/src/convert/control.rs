@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use brama_core::command::bulk::{Bulk, BulkAction, KeptCounts};
 use brama_core::command::{Command, PutProfile, RemoveProfile, SetLimits, SetMode};
+use brama_core::layers::profile::{Profile, ProfileStatus};
 use brama_core::limits::NewLimits;
-use brama_core::policy::profile::{Profile, ProfileStatus};
 use brama_core::selector::{Pattern, Selector};
 use brama_core::{Name, Refusal};
 use v1::bulk_request::Action;

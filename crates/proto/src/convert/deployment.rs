@@ -3,10 +3,10 @@
 //!
 //! A program *declares* a policy when it registers a circuit: it sends the policy in its code.
 //! If the program follows its deployments, the newest process of one service [replaces the
-//! policy](brama_core::policy::deployment) of an existing circuit. The policy that the cluster has
+//! policy](brama_core::layers::deployment) of an existing circuit. The policy that the cluster has
 //! stored from a program is the *registered* one.
 //!
-//! The registered policy is only one [*layer*](brama_core::policy::layers) of a circuit's policy.
+//! The registered policy is only one [*layer*](brama_core::layers) of a circuit's policy.
 //! The values of two other layers overrule it: those of a file, and those that an operator has set
 //! by hand.
 //!
@@ -21,9 +21,9 @@
 //! ```
 
 use brama_core::command::{Command, Declare};
+use brama_core::layers::deployment::{Claim, Process, Standing};
+use brama_core::layers::{Field, LayerKind, Settings, Target};
 use brama_core::limits::MAX_CALLER_BYTES;
-use brama_core::policy::deployment::{Claim, Process, Standing};
-use brama_core::policy::layers::{Field, LayerKind, Settings, Target};
 use brama_core::policy::spec::{OPTIONS, OptionSpec};
 use brama_core::policy::{EffectivePolicy, Policy};
 use brama_core::types::text::cut;

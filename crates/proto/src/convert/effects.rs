@@ -1,8 +1,8 @@
 //! Converts the effects of policy files.
 
 use brama_core::CircuitName;
-use brama_core::policy::effects::{Effects, Group, Groups, IdleBinding, ManualValues, ValueChange};
-use brama_core::policy::layers::{Field, Settings, Target};
+use brama_core::layers::effects::{Effects, Group, Groups, IdleBinding, ManualValues, ValueChange};
+use brama_core::layers::{Field, Settings, Target};
 
 use super::{binding_text, clear_command, field_text};
 use crate::v1;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use brama_core::command::Command;
-use brama_core::policy::entries::{Action, Apply, Entry, EntryChange, Exported};
-use brama_core::policy::layers::{Field, Hiding, Layer, LayerKind, Settings, Target};
+use brama_core::layers::entries::{Action, Apply, Entry, EntryChange, Exported};
+use brama_core::layers::{Field, Hiding, Layer, LayerKind, Settings, Target};
 use brama_core::{Name, Refusal};
 
 use super::{

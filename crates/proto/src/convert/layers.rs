@@ -1,10 +1,8 @@
 //! Says where values come from, and what they hide.
 
+use brama_core::layers::profile::ProfileStatus;
+use brama_core::layers::{Field, FieldValue, Hiding, Layer, LayerChange, LayerKind, Settings, Target};
 use brama_core::machine::KeptSettings;
-use brama_core::policy::layers::{
-    Field, FieldValue, Hiding, Layer, LayerChange, LayerKind, Settings, Target,
-};
-use brama_core::policy::profile::ProfileStatus;
 use brama_core::policy::spec::OPTIONS;
 use brama_core::policy::{EffectivePolicy, Policy};
 use brama_core::selector::Selector;

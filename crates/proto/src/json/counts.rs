@@ -6,10 +6,10 @@
 
 use std::fmt;
 
+use brama_core::layers::entries::Apply;
 use brama_core::limits::{
     MAX_APPLIED, MAX_APPLY_BYTES, MAX_LISTED_OUTCOMES, MAX_REPORT_ITEMS, MAX_REQUEST_BYTES,
 };
-use brama_core::policy::entries::Apply;
 use prost::DecodeError;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use serde::de::{self, DeserializeSeed, Deserializer, MapAccess, SeqAccess, Visitor};

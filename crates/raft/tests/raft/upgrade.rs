@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use brama_core::command::bulk::{Bulk, BulkAction};
 use brama_core::command::{Configure, PutProfile, RemoveProfile, SetMode};
+use brama_core::layers::profile::Profile;
 use brama_core::policy::Policy;
-use brama_core::policy::profile::Profile;
 use brama_core::selector::Selector;
 use brama_core::status::mode::Mode;
 use brama_core::{Command, FeatureLevel, Machine};

@@ -12,8 +12,8 @@ use brama_core::command::{
 use brama_core::controller::decision::{Action, Decision, ProbeOrder, Shed};
 use brama_core::event::{DecidingRule, RuleKind};
 use brama_core::format::codec;
+use brama_core::layers::deployment::{Process, ReleaseChoice};
 use brama_core::machine::ControlledCircuit;
-use brama_core::policy::deployment::{Process, ReleaseChoice};
 use brama_core::policy::{Policy, PolicyOption};
 use brama_core::report::{Load, Outcome, ReportDetails};
 use brama_core::selector::Selector;

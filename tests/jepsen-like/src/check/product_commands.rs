@@ -3,7 +3,7 @@
 use brama_core::circuit::StateName;
 use brama_core::command::bulk::{Bulk, BulkAction};
 use brama_core::command::{Caller, PutProfile, RemoveProfile, SetMode};
-use brama_core::policy::profile::Profile as ProductProfile;
+use brama_core::layers::profile::Profile as ProductProfile;
 use brama_core::policy::{Expiry, Policy};
 use brama_core::selector::{Pattern, Selector};
 use brama_core::status::mode;

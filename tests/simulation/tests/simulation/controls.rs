@@ -5,7 +5,7 @@ use std::sync::Arc;
 use brama_core::circuit::StateName;
 use brama_core::command::bulk::{Bulk, BulkAction};
 use brama_core::command::{PutProfile, RemoveProfile, SetMode};
-use brama_core::policy::profile::Profile;
+use brama_core::layers::profile::Profile;
 use brama_core::policy::{Expiry, Policy};
 use brama_core::selector::{Pattern, Selector};
 use brama_core::status::mode::Mode;

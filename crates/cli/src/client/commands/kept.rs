@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use brama_core::policy::layers::{Field, Settings};
+use brama_core::layers::{Field, Settings};
 use brama_proto::{convert, v1};
 
 use crate::client::args::selector::selects_circuit;

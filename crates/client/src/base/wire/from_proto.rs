@@ -8,7 +8,7 @@ use brama_core::command::PermitId;
 use brama_core::command::query::{Availability, CircuitStatus, Totals};
 use brama_core::command::reply::{Admission, ItemReply};
 use brama_core::event::{Cause, Event, EventKind, EventSubkind};
-use brama_core::policy::profile::{Profile, ProfileStatus};
+use brama_core::layers::profile::{Profile, ProfileStatus};
 use brama_core::policy::{EffectivePolicy, Policy};
 use brama_core::report::meaning::{Finding, Meaning};
 use brama_core::report::{NoAnswers, Unanswered};

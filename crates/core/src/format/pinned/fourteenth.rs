@@ -7,7 +7,7 @@ use crate::command::{
 };
 use crate::controller::decision::{Action, Decision, Shed};
 use crate::event::incident::Trigger;
-use crate::policy::deployment::{Claim, Process};
+use crate::layers::deployment::{Claim, Process};
 use crate::policy::{AddedOption, ClassRule, ClassRules, Policy};
 use crate::report::{Outcome, ReportDetails, Summary};
 use crate::status::division::{Division, Portion, YieldCause, Yielding};

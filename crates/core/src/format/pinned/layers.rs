@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::command::Declare;
-use crate::policy::deployment::Process;
-use crate::policy::entries::{Apply, Entry};
-use crate::policy::layers::{Settings, Target};
+use crate::layers::deployment::Process;
+use crate::layers::entries::{Apply, Entry};
+use crate::layers::{Settings, Target};
 
 pub(super) fn batch(level: FeatureLevel) -> Batch {
     let circuit = |identifier| CircuitName::new(Some("shop"), identifier).unwrap();

@@ -3,7 +3,7 @@
 use super::*;
 use crate::command::ClientName;
 use crate::controller::decision::{Action, Decision, LimitWait, ProbeOrder, Shed};
-use crate::policy::deployment::ReleaseChoice;
+use crate::layers::deployment::ReleaseChoice;
 use crate::report::Outcome::{Failure, Success};
 use crate::report::meaning::{Finding, Group, Meaning};
 use crate::report::{FailureTimes, Load};

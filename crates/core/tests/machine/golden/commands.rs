@@ -7,9 +7,9 @@ use brama_core::command::{
     SessionStamp,
 };
 use brama_core::event::EventSelector;
+use brama_core::layers::{Field, Settings};
 use brama_core::limits::Limits;
 use brama_core::policy::Policy;
-use brama_core::policy::layers::{Field, Settings};
 use brama_core::report::Outcome;
 use brama_core::{CircuitName, Command, Summary};
 

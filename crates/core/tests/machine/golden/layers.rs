@@ -1,9 +1,9 @@
 //! The commands of scripts for layers, deployments and the entries of files.
 
 use brama_core::command::Declare;
-use brama_core::policy::deployment::{Claim, Process};
-use brama_core::policy::entries::{Apply, Entry, EntryChange};
-use brama_core::policy::layers::{Field, FieldValue, LayerChange, Settings, Target};
+use brama_core::layers::deployment::{Claim, Process};
+use brama_core::layers::entries::{Apply, Entry, EntryChange};
+use brama_core::layers::{Field, FieldValue, LayerChange, Settings, Target};
 use brama_core::policy::spec::Value;
 use brama_core::selector::Pattern;
 use brama_core::{Command, Name};

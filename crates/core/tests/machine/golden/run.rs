@@ -40,7 +40,7 @@ pub(crate) struct Script {
     /// The last sequence number of each deciding client.
     pub(crate) sequences: BTreeMap<u128, u64>,
     /// The entries for the next `apply`.
-    pub(crate) entries: Vec<brama_core::policy::entries::Entry>,
+    pub(crate) entries: Vec<brama_core::layers::entries::Entry>,
 }
 
 impl Runner for Script {

@@ -7,8 +7,8 @@ use brama_core::command::bulk::BulkStatus;
 use brama_core::command::query::{Availability, CircuitStatus};
 use brama_core::command::reply::{Admission, ItemReply, Reply};
 use brama_core::event::{Event, EventDetails, EventKind};
+use brama_core::layers::profile::ProfileStatus;
 use brama_core::machine::{SuspendedClient, Suspension};
-use brama_core::policy::profile::ProfileStatus;
 use brama_core::policy::{
     AddedOption, ClassRule, EffectivePolicy, Expiry, ExpiryStrategy, Policy, PolicyOption, Window,
 };

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use brama_core::command::bulk::{Bulk, BulkAction};
 use brama_core::command::{Caller, Configure, Declare, IfExists, PutProfile, Register};
-use brama_core::policy::deployment::Process;
-use brama_core::policy::entries::{Action, Apply, Entry, EntryChange, ExportQuery};
-use brama_core::policy::layers::{Settings, Target};
-use brama_core::policy::profile::Profile;
+use brama_core::layers::deployment::Process;
+use brama_core::layers::entries::{Action, Apply, Entry, EntryChange, ExportQuery};
+use brama_core::layers::profile::Profile;
+use brama_core::layers::{Settings, Target};
 use brama_core::policy::{AddedOption, ClassRule, ClassRules, Policy};
 use brama_core::selector::Selector;
 use brama_core::{Command, FeatureLevel, Machine, Name, Reply};

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use brama_core::command::{Caller, Configure, Declare, IfExists, PutProfile, RemoveProfile};
 use brama_core::format::snapshot::Frozen;
-use brama_core::policy::deployment::Process;
-use brama_core::policy::entries::{Action, Apply, Entry, EntryChange, ExportQuery};
-use brama_core::policy::layers::{LayerKind, Settings, Target};
-use brama_core::policy::profile::Profile;
+use brama_core::layers::deployment::Process;
+use brama_core::layers::entries::{Action, Apply, Entry, EntryChange, ExportQuery};
+use brama_core::layers::profile::Profile;
+use brama_core::layers::{LayerKind, Settings, Target};
 use brama_core::policy::{Policy, PolicyOption};
 use brama_core::selector::Selector;
 use brama_core::{ClusterTime, Command, FeatureLevel, Machine, Reply};

@@ -6,7 +6,7 @@ use brama_core::circuit::StateName;
 use brama_core::command::bulk::BulkAction;
 use brama_core::command::{IfExists, PermitId};
 use brama_core::controller::decision::Action;
-use brama_core::policy::profile::Profile;
+use brama_core::layers::profile::Profile;
 use brama_core::policy::{
     AddedOption, ClassRule, ClassRules, Expiry, ExpiryStrategy, GlobalOptions, Policy, PolicyOption, Window,
 };

@@ -8,8 +8,8 @@ use tonic::{Code, Request, Response, Status};
 
 use brama_core::command::bulk::{Bulk, BulkStatus, KeptCounts};
 use brama_core::command::reply::Reply;
-use brama_core::policy::layers::{Settings, Target};
-use brama_core::policy::profile::Profile;
+use brama_core::layers::profile::Profile;
+use brama_core::layers::{Settings, Target};
 use brama_core::{Command, Machine, Refusal};
 use brama_proto::reason::ErrorReason;
 use brama_proto::v1::control_server::Control;

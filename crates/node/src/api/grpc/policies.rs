@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
+use brama_core::layers::effects::Effects;
+use brama_core::layers::entries::{Action, Apply, EntryChange, ExportQuery};
+use brama_core::layers::{Field, Hiding, Settings, Target};
 use brama_core::limits::MAX_APPLIED;
 use brama_core::policy::Policy;
-use brama_core::policy::effects::Effects;
-use brama_core::policy::entries::{Action, Apply, EntryChange, ExportQuery};
-use brama_core::policy::layers::{Field, Hiding, Settings, Target};
 use brama_core::selector::Pattern;
 use brama_core::{Command, Machine, Name, Reply};
 use brama_proto::v1::policies_server::Policies;

@@ -5,8 +5,8 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
+use brama_core::layers::deployment::{Claim, Process};
 use brama_core::policy::Policy;
-use brama_core::policy::deployment::{Claim, Process};
 use brama_core::{ClusterTime, Command, FeatureLevel, Machine, Refusal};
 use brama_proto::{VOCABULARY, convert, v1};
 

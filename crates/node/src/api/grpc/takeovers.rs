@@ -7,7 +7,7 @@ use std::collections::HashSet;
 
 use tokio::time::Instant;
 
-use brama_core::policy::deployment::{Claim, Process, Standing};
+use brama_core::layers::deployment::{Claim, Process, Standing};
 use brama_core::{CircuitName, ClusterTime};
 use brama_proto::{convert, v1};
 

@@ -3,7 +3,7 @@
 use brama_core::circuit::StateName;
 use brama_core::command::bulk::BulkAction;
 use brama_core::command::{Caller, Command};
-use brama_core::policy::profile::ProfileStatus;
+use brama_core::layers::profile::ProfileStatus;
 use brama_core::policy::{AddedOption, Expiry, PolicyOption};
 use brama_core::selector::{Pattern, Selector};
 use brama_core::status::mode::Mode;

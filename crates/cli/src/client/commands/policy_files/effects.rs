@@ -9,7 +9,7 @@ use crate::unicode::{escape_name, escape_text};
 /// The notes about values that are set by hand. `diff --fail-on-manual` lists more.
 const MAX_MANUAL_NOTES: usize = 10;
 /// The groups of values set by hand that a comparison in several requests keeps.
-const MAX_MANUAL_GROUPS: usize = brama_core::policy::effects::MAX_GROUPS;
+const MAX_MANUAL_GROUPS: usize = brama_core::layers::effects::MAX_GROUPS;
 
 /// The effective values that change. The lines begin with `~`, unlike those of entries.
 pub(super) fn change_lines(effects: &v1::PolicyEffects) -> Vec<String> {

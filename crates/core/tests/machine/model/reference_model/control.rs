@@ -6,7 +6,7 @@ use brama_core::circuit::StateName;
 use brama_core::command::query::CircuitStatus;
 use brama_core::command::reply::Admission;
 use brama_core::event::{Cause, Event, EventDetails, EventKind, EventSubkind, ModeChange, ShadowStates};
-use brama_core::policy::profile::{Profile, ProfileStatus};
+use brama_core::layers::profile::{Profile, ProfileStatus};
 use brama_core::policy::{AddedOption, EffectivePolicy, InheritedOptions, Origin, Policy, PolicyOption};
 use brama_core::selector::Selector;
 use brama_core::status::mode::{Mode, ModeStatus, ReplacedMode, UnderlyingState};

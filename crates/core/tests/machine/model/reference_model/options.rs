@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use brama_core::event::EventDetails;
-use brama_core::policy::layers::{LayerChange, LayerKind};
+use brama_core::layers::{LayerChange, LayerKind};
 use brama_core::policy::{AddedOption, GlobalOptions, Policy, PolicyChange, PolicyOption};
 
 use super::ReferenceModel;

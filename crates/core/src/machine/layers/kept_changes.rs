@@ -6,20 +6,20 @@
 
 use std::sync::Arc;
 
-use super::Machine;
 use super::kept_settings::settings_forgotten;
 use super::profiles::check_revision;
 use crate::command::bulk::{Bulk, BulkAction, KeptCounts};
 use crate::command::reply::{Answer, Refusal, Reply};
 use crate::command::{Caller, Configure};
 use crate::event::{Cause, Event, EventDetails, EventSubkind};
+use crate::layers::Layers;
+use crate::machine::Machine;
 use crate::policy::PolicyChange;
-use crate::policy::layers::Layers;
 use crate::tables::kept_table::KeptSettings;
 use crate::types::ids::CircuitName;
 
 impl Machine {
-    pub(super) fn configure_kept(&mut self, name: &CircuitName, configure: &Configure) -> Answer {
+    pub(in crate::machine) fn configure_kept(&mut self, name: &CircuitName, configure: &Configure) -> Answer {
         check_revision(configure.if_revision, 0)?;
         let Configure {
             set,
@@ -39,7 +39,7 @@ impl Machine {
     }
 
     /// Forgets the kept settings of a name on request. Returns whether there were any.
-    pub(super) fn forget_kept(
+    pub(in crate::machine) fn forget_kept(
         &mut self,
         name: &CircuitName,
         reason: Option<Arc<str>>,
@@ -60,13 +60,18 @@ impl Machine {
     }
 
     /// Whether the bulk command changes kept settings too.
-    pub(super) fn reaches_kept(&self, bulk: &Bulk) -> bool {
+    pub(in crate::machine) fn reaches_kept(&self, bulk: &Bulk) -> bool {
         self.state.feature_level.changes_kept_settings() && bulk.action.changes_settings()
     }
 
     /// Counts what a bulk command does with the kept settings of a name. Returns whether it
     /// changes them.
-    pub(super) fn examine_kept(&self, bulk: &Bulk, name: &CircuitName, counts: &mut KeptCounts) -> bool {
+    pub(in crate::machine) fn examine_kept(
+        &self,
+        bulk: &Bulk,
+        name: &CircuitName,
+        counts: &mut KeptCounts,
+    ) -> bool {
         let kept = self.state.kept.get(name);
         if !kept.is_some_and(|kept| self.selects_kept(&bulk.selector, name, kept, self.state.time)) {
             return false;
@@ -87,7 +92,7 @@ impl Machine {
     }
 
     /// Applies a bulk command to kept settings that [`Machine::examine_kept`] has selected.
-    pub(super) fn change_kept(&mut self, bulk: &Bulk, name: &CircuitName) {
+    pub(in crate::machine) fn change_kept(&mut self, bulk: &Bulk, name: &CircuitName) {
         match self.kept_layers_after(bulk, name) {
             Ok(Some(layers)) => self.set_kept_layers(name, &layers, &bulk.reason, &bulk.caller),
             Ok(None) => _ = self.forget_kept(name, bulk.reason.clone(), &bulk.caller),
@@ -97,7 +102,7 @@ impl Machine {
 
     /// Applies the bulk commands that have not reached a name yet to its kept settings. Call it
     /// before the name is registered, because the commands leave new circuits out.
-    pub(super) fn finish_bulks_for(&mut self, name: &CircuitName) {
+    pub(in crate::machine) fn finish_bulks_for(&mut self, name: &CircuitName) {
         if self.state.bulk.len() == 0 || self.state.kept.get(name).is_none() {
             return;
         }

@@ -1,19 +1,19 @@
-//! Stores the [entries](crate::policy::entries) of files. [`super::entry_plan`] has checked them
+//! Stores the [entries](crate::layers::entries) of files. [`super::entry_plan`] has checked them
 //! before.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::Machine;
 use crate::command::Caller;
 use crate::command::reply::Refusal;
 use crate::event::{Event, EventDetails, EventSubkind};
-use crate::policy::entries::{Action, Apply, EntryChange};
-use crate::policy::layers::{Hiding, LayerChange, LayerKind, Target};
+use crate::layers::entries::{Action, Apply, EntryChange};
+use crate::layers::{Hiding, LayerChange, LayerKind, Target};
+use crate::machine::Machine;
 use crate::tables::entry_table::StoredEntry;
 
 impl Machine {
-    pub(super) fn apply_entries(&mut self, apply: &Apply) -> Result<Vec<EntryChange>, Refusal> {
+    pub(in crate::machine) fn apply_entries(&mut self, apply: &Apply) -> Result<Vec<EntryChange>, Refusal> {
         let changes = self.plan_entries(apply)?;
         self.store_entries(&changes, &apply.caller);
         Ok(changes)

@@ -1,4 +1,4 @@
-//! What an [`Apply`](crate::policy::entries::Apply) means for circuits. This is the result of a
+//! What an [`Apply`](crate::layers::entries::Apply) means for circuits. This is the result of a
 //! query, so none of it is stored or hashed. Its size does not depend on the number of circuits.
 //!
 //! A request *concerns* the circuits that it names, those whose policy it changes, and those that
@@ -9,7 +9,7 @@ mod groups;
 use serde::Serialize;
 
 pub use self::groups::{Group, Groups};
-use super::layers::{Settings, Target};
+use super::{Settings, Target};
 use crate::policy::Policy;
 use crate::selector::Selector;
 use crate::types::ids::{CircuitName, Name};

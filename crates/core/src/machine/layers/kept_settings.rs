@@ -14,27 +14,27 @@
 
 use std::sync::Arc;
 
-use super::Machine;
 use crate::circuit::Circuit;
 use crate::circuit::controls::Registration;
 use crate::command::reply::Refusal;
 use crate::command::{Caller, IfExists, Register, Registrant};
 use crate::event::{Cause, Event, EventSubkind};
+use crate::machine::Machine;
 use crate::policy::{ClassRules, Policy};
 use crate::tables::kept_table::KeptSettings;
 use crate::types::ids::{CircuitId, CircuitName};
 use crate::types::metadata::Metadata;
 
 /// What a new circuit gets.
-pub(super) struct FirstSettings {
-    pub(super) hand: Policy,
-    pub(super) code: Policy,
-    pub(super) metadata: Metadata,
-    pub(super) registration: Registration,
+pub(in crate::machine) struct FirstSettings {
+    pub(in crate::machine) hand: Policy,
+    pub(in crate::machine) code: Policy,
+    pub(in crate::machine) metadata: Metadata,
+    pub(in crate::machine) registration: Registration,
 }
 
 impl FirstSettings {
-    pub(super) fn new(kept: KeptSettings, register: &Register, is_declared: bool) -> Self {
+    pub(in crate::machine) fn new(kept: KeptSettings, register: &Register, is_declared: bool) -> Self {
         let is_operator = register.registrant == Registrant::Operator;
         let is_update = register.if_exists == IfExists::Update && !is_declared;
         let keeps_code = !is_update && !is_declared && !kept.registered.is_empty();
@@ -86,7 +86,7 @@ impl Machine {
     }
 
     /// The id of a circuit. If only its settings are left, it is registered with them.
-    pub(super) fn require_or_restore(
+    pub(in crate::machine) fn require_or_restore(
         &mut self,
         name: &CircuitName,
         caller: &Caller,
@@ -103,7 +103,7 @@ impl Machine {
     }
 
     /// What an operator has set on a circuit.
-    pub(super) fn settings_to_keep(&self, id: CircuitId, circuit: &Circuit) -> KeptSettings {
+    pub(in crate::machine) fn settings_to_keep(&self, id: CircuitId, circuit: &Circuit) -> KeptSettings {
         let (layers, registration) = (self.circuit_layers(id), circuit.registration());
         let mut kept = KeptSettings {
             hand: layers.hand.policy.into(),
@@ -126,7 +126,7 @@ impl Machine {
     }
 
     /// Stores the settings of a removed circuit, and records which ones have no room.
-    pub(super) fn keep_settings(&mut self, name: &CircuitName, settings: KeptSettings) {
+    pub(in crate::machine) fn keep_settings(&mut self, name: &CircuitName, settings: KeptSettings) {
         let shares_room = self.state.feature_level.shares_kept_room();
         for name in self.state.kept.keep(name, settings, shares_room) {
             let event = Event {
@@ -138,7 +138,7 @@ impl Machine {
     }
 
     /// Replaces the kept values of `Configure`, after a file has adopted some.
-    pub(super) fn set_kept_hand(&mut self, name: &CircuitName, hand: Policy) {
+    pub(in crate::machine) fn set_kept_hand(&mut self, name: &CircuitName, hand: Policy) {
         if let Some(kept) = self.state.kept.remove(name) {
             let hand = hand.into();
             self.state.kept.insert(name, KeptSettings { hand, ..kept });
@@ -146,7 +146,7 @@ impl Machine {
     }
 }
 
-pub(super) fn settings_forgotten(name: CircuitName, cause: Cause) -> Event {
+pub(in crate::machine) fn settings_forgotten(name: CircuitName, cause: Cause) -> Event {
     Event {
         name: Some(name),
         subkind: Some(EventSubkind::SettingsForgotten),

@@ -2,24 +2,24 @@
 //!
 //! The cost of a change does not grow with the number of circuits. The change only drops the cached
 //! policies, and each circuit resolves its policy again at its next use. Open circuits need more,
-//! because their deadlines can move. [`super::expiry_changes`] updates them in steps.
+//! because their deadlines can move. [`crate::machine::expiry_changes`] updates them in steps.
 
 use std::sync::Arc;
 
-use super::Machine;
 use crate::command::reply::{Answer, Refusal, Reply};
 use crate::command::{Caller, PutProfile, RemoveProfile};
 use crate::event::{Cause, Event, EventDetails, EventKind, EventSubkind};
 use crate::feature_level::FeatureLevel;
+use crate::layers::profile::{Profile, ProfileStatus};
+use crate::layers::{LayerChange, LayerKind, Layers, Settings, Target};
 use crate::limits::{MAX_ALL_BINDINGS, MAX_BASES, MAX_PROFILES};
-use crate::policy::layers::{LayerChange, LayerKind, Layers, Settings, Target};
-use crate::policy::profile::{Profile, ProfileStatus};
+use crate::machine::Machine;
 use crate::policy::{ClassRules, EffectivePolicy, OptionSet, Policy, PolicyChange};
 use crate::tables::profile_table::Profiles;
 use crate::types::ids::{CircuitId, Name};
 
 impl Machine {
-    pub(super) fn put_profile(&mut self, put: &PutProfile) -> Answer {
+    pub(in crate::machine) fn put_profile(&mut self, put: &PutProfile) -> Answer {
         let PutProfile {
             name,
             profile,
@@ -70,7 +70,7 @@ impl Machine {
         })
     }
 
-    pub(super) fn remove_profile(&mut self, remove: &RemoveProfile) -> Answer {
+    pub(in crate::machine) fn remove_profile(&mut self, remove: &RemoveProfile) -> Answer {
         let RemoveProfile {
             name,
             if_revision,
@@ -97,7 +97,7 @@ impl Machine {
     }
 
     /// Stores the profiles after a change of one of them, and records the event.
-    pub(super) fn replace_profiles(
+    pub(in crate::machine) fn replace_profiles(
         &mut self,
         changed: Profiles,
         name: &Name,
@@ -187,14 +187,14 @@ fn put_by_hand(layers: Layers, put: Settings, level: FeatureLevel) -> Layers {
 }
 
 /// Checks the revision that a change expects.
-pub(super) fn check_revision(expected: Option<u64>, found: u64) -> Result<(), Refusal> {
+pub(in crate::machine) fn check_revision(expected: Option<u64>, found: u64) -> Result<(), Refusal> {
     match expected {
         Some(expected) if expected != found => Err(Refusal::PolicyChanged { expected, found }),
         _ => Ok(()),
     }
 }
 
-pub(super) fn check_bindings(changed: &Profiles, profile: &Profile) -> Result<(), Refusal> {
+pub(in crate::machine) fn check_bindings(changed: &Profiles, profile: &Profile) -> Result<(), Refusal> {
     let (found, all) = (profile.bindings.len(), changed.bindings());
     if all > MAX_ALL_BINDINGS {
         let others = all - found;
@@ -208,7 +208,7 @@ pub(super) fn check_bindings(changed: &Profiles, profile: &Profile) -> Result<()
 }
 
 /// Checks the bases of all profiles after a change of `profile`.
-pub(super) fn check_bases(changed: &Profiles, profile: &Profile) -> Result<(), Refusal> {
+pub(in crate::machine) fn check_bases(changed: &Profiles, profile: &Profile) -> Result<(), Refusal> {
     if let Some(base) = &profile.base
         && changed.get(base).is_none()
     {

@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use super::{MAX_GROUPS, MAX_NAMES};
 use crate::feature_level::{FeatureLevel, encode};
-use crate::policy::layers::Target;
+use crate::layers::Target;
 
 /// More groups are collected than shown, so that the largest can be chosen.
 const MAX_COLLECTED: usize = 10 * MAX_GROUPS;

@@ -5,7 +5,7 @@
 //! process that started last decides. For example, a process that started at 10:05 declares
 //! `max_attempts` 10. A process that started at 09:00 then declares 5, and the circuit keeps 10. If
 //! all processes with 10 end, the leader notices that, and the 5 applies again.
-//! [`crate::policy::deployment`] has the types for these rules.
+//! [`crate::layers::deployment`] has the types for these rules.
 //!
 //! # Terms
 //!
@@ -20,19 +20,19 @@
 //!   ran for long. A new process with that policy does not bring it back just by starting. The
 //!   process must first *settle*, which means that it runs for a minute. So a short job cannot
 //!   change the policy each time it runs.
-//! - A policy has three [*layers*](crate::policy::layers): values from the code, values from files,
+//! - A policy has three [*layers*](crate::layers): values from the code, values from files,
 //!   and values that operators have set by hand. The later ones win. A declaration changes only the
 //!   layer of the code, which is the *registered* policy.
 //! - The *feature level* is the version of the rules and of the storage format that all nodes of
 //!   the cluster have agreed to use.
 
-use super::Machine;
 use crate::circuit::Circuit;
 use crate::circuit::controls::Registration;
 use crate::command::reply::Answer;
 use crate::command::{Caller, Declare, Registrant};
-use crate::policy::deployment::{Claim, Declarer, Process, ReleaseChoice, Rollout, Standing};
-use crate::policy::layers::{Field, LayerChange, LayerKind, Layers, Settings, Target};
+use crate::layers::deployment::{Claim, Declarer, Process, ReleaseChoice, Rollout, Standing};
+use crate::layers::{Field, LayerChange, LayerKind, Layers, Settings, Target};
+use crate::machine::Machine;
 use crate::policy::{ClassRules, OptionSet, Policy, PolicyChange};
 use crate::types::ids::{CircuitId, CircuitName, Name};
 use crate::types::time::ClusterTime;
@@ -40,7 +40,7 @@ use crate::types::time::ClusterTime;
 impl Machine {
     /// Registers a circuit for a process that follows its deployment. The declared policy replaces
     /// the registered one if the process is the newest.
-    pub(super) fn declare(&mut self, Declare { register, process }: &Declare) -> Answer {
+    pub(in crate::machine) fn declare(&mut self, Declare { register, process }: &Declare) -> Answer {
         let register = &*self.stored_registration(register);
         // `lists` is true from feature level 9 on, where a circuit stores its releases.
         let (now, lists) = (self.state.time, self.state.feature_level.remembers_releases());
@@ -114,7 +114,7 @@ impl Machine {
     /// Applies [`Action::FollowRelease`](crate::controller::decision::Action::FollowRelease): the
     /// leader has chosen a declared policy whose processes still run. Nothing happens if a newer
     /// process has declared since that choice.
-    pub(super) fn follow_release(&mut self, id: CircuitId, choice: &ReleaseChoice) {
+    pub(in crate::machine) fn follow_release(&mut self, id: CircuitId, choice: &ReleaseChoice) {
         let declarer = self.circuits.get(id).and_then(|circuit| circuit.declarer());
         let judged = declarer.filter(|declarer| declarer.process.started_at == choice.newest_start);
         let Some(mut declarer) = judged.cloned() else {
@@ -183,7 +183,7 @@ impl Machine {
     /// Forgets the service whose deployments a circuit follows, so that another service can take
     /// over. The policy stays. Returns whether there was such a service. This is
     /// `brama configure --release`.
-    pub(super) fn stop_following(&mut self, id: CircuitId, caller: &Caller) -> bool {
+    pub(in crate::machine) fn stop_following(&mut self, id: CircuitId, caller: &Caller) -> bool {
         let Some(declarer) = self.circuits.get(id).and_then(|circuit| circuit.declarer()) else {
             return false;
         };
@@ -208,7 +208,7 @@ impl Machine {
         true
     }
 
-    pub(super) fn declarer(&self, name: &CircuitName) -> Option<&Declarer> {
+    pub(in crate::machine) fn declarer(&self, name: &CircuitName) -> Option<&Declarer> {
         self.circuit(name)?.declarer()
     }
 
@@ -236,7 +236,7 @@ impl Machine {
     }
 
     /// Whether a process declares a policy that [has
-    /// lost](crate::policy::deployment::Release::has_lost), and has not settled yet. Its
+    /// lost](crate::layers::deployment::Release::has_lost), and has not settled yet. Its
     /// declaration then does not replace the registered policy.
     pub fn must_settle(&self, name: &CircuitName, policy: &Policy, process: &Process) -> bool {
         let (declarer, policy) = (self.declarer(name), self.stored_code(name, policy));
@@ -308,7 +308,7 @@ impl Machine {
 ///
 /// A value that `declared` has too passes to the code. A program of the plain API registers as an
 /// operator, and its next release must be able to change its own values.
-pub(super) fn with_operator_values(layers: &Layers, declared: &Policy) -> Settings {
+pub(in crate::machine) fn with_operator_values(layers: &Layers, declared: &Policy) -> Settings {
     let Layers { hand, file, code } = layers;
     let differing = OptionSet::differing(&code.policy, declared);
     let mut staying = code.only(differing).without(layers.above_code());

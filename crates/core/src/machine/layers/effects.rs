@@ -1,17 +1,17 @@
-//! Finds the [effects](crate::policy::effects) of planned entries: resolves the policy of each
+//! Finds the [effects](crate::layers::effects) of planned entries: resolves the policy of each
 //! circuit as it is and as it would be. This module changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use super::Machine;
 use super::entry_plan::is_within;
 use crate::circuit::Circuit;
 use crate::feature_level::FeatureLevel;
-use crate::policy::effects::{Effects, Groups, ManualValues, ValueChange};
-use crate::policy::entries::{Apply, EntryChange};
-use crate::policy::layers::{Settings, Target};
+use crate::layers::effects::{Effects, Groups, ManualValues, ValueChange};
+use crate::layers::entries::{Apply, EntryChange};
+use crate::layers::{Settings, Target};
+use crate::machine::Machine;
 use crate::policy::{EffectivePolicy, ExpiryStrategy, OptionSet, Policy, PolicyChange};
 use crate::selector::Selector;
 use crate::tables::cluster_state::ClusterState;

@@ -1,9 +1,17 @@
-//! Keeps apart the options that were set by hand, by a file and by the code, so that a change in
-//! one layer does not destroy the values of another. The layers take precedence in this order.
+//! Where a policy's values come from: an operator, a policy file, or the code of a service.
 //!
-//! The rules know nothing of layers. A circuit, a profile and the cluster each store their merged
-//! values, and the machine merges them again when a layer changes.
+//! Each of these sources is a layer, and they take precedence in that order. The layers are stored
+//! separately, so that a change in one does not destroy the values of another. The rules never see
+//! them: a circuit, a [profile] and the cluster each store their merged values, and the machine
+//! merges them again when a layer changes.
+//!
+//! [`entries`] has what files set, [`effects`] previews what a file would change, and
+//! [`deployment`] decides which version of a service supplies the code's layer.
 
+pub mod deployment;
+pub mod effects;
+pub mod entries;
+pub mod profile;
 mod settings;
 
 use serde::{Deserialize, Serialize};
@@ -32,7 +40,7 @@ named_enum! {
     pub enum LayerKind {
         /// `Configure` or `PutProfile`.
         Hand = "hand",
-        /// An [entry](crate::policy::entries).
+        /// An [entry](crate::layers::entries).
         File = "file",
         /// A registration. Only circuits have it.
         Code = "code",

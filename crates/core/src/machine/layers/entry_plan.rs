@@ -3,20 +3,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Machine;
 use super::profiles::{check_bases, check_bindings};
 use crate::command::reply::Refusal;
+use crate::layers::entries::{Action, Apply, Entry, EntryChange};
+use crate::layers::profile::ProfileStatus;
+use crate::layers::{Settings, Target};
 use crate::limits::{MAX_OWNED, MAX_PROFILES};
-use crate::policy::entries::{Action, Apply, Entry, EntryChange};
-use crate::policy::layers::{Settings, Target};
-use crate::policy::profile::ProfileStatus;
+use crate::machine::Machine;
 use crate::selector::Pattern;
 use crate::tables::profile_table::Profiles;
 use crate::types::ids::Name;
 
 impl Machine {
     /// The entries that change or have values that are hidden by hand, ordered by target.
-    pub(super) fn plan_entries(&self, apply: &Apply) -> Result<Vec<EntryChange>, Refusal> {
+    pub(in crate::machine) fn plan_entries(&self, apply: &Apply) -> Result<Vec<EntryChange>, Refusal> {
         let mut changes = Vec::new();
         for (path, entry) in apply.with_paths() {
             let change = self.plan_entry(entry, apply.adopt);
@@ -32,7 +32,7 @@ impl Machine {
         Ok(changes)
     }
 
-    pub(super) fn plan_entry(&self, entry: &Entry, adopt: bool) -> Result<EntryChange, Refusal> {
+    pub(in crate::machine) fn plan_entry(&self, entry: &Entry, adopt: bool) -> Result<EntryChange, Refusal> {
         let stored = self.state.entries.get(&entry.target);
         let previous_owner = stored
             .map(|stored| &stored.owner)
@@ -223,7 +223,7 @@ impl Machine {
     }
 
     /// A pruned profile stays with the values that were set by hand, if it has any.
-    pub(super) fn change_profile(&self, profiles: &mut Profiles, change: &EntryChange) {
+    pub(in crate::machine) fn change_profile(&self, profiles: &mut Profiles, change: &EntryChange) {
         let Target::Profile(name) = &change.target else {
             return;
         };
@@ -255,7 +255,7 @@ fn not_adopted(hand: &Settings, file: &Settings) -> Settings {
 }
 
 /// Whether a token with these scopes includes the target.
-pub(super) fn is_within(target: &Target, scopes: &[Pattern]) -> bool {
+pub(in crate::machine) fn is_within(target: &Target, scopes: &[Pattern]) -> bool {
     match target {
         Target::Circuit(name) => crate::access::include_scope(scopes, name.scope.as_deref()),
         Target::Cluster | Target::Profile(_) => scopes.is_empty(),

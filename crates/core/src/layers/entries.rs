@@ -1,11 +1,11 @@
 //! Entries: what files set for circuits, profiles and the cluster.
 //!
-//! An entry is the [layer](crate::policy::layers) of the file for one [`Target`]. It has an owner.
+//! An entry is the [layer](crate::layers) of the file for one [`Target`]. It has an owner.
 //! That of a circuit does not depend on whether the circuit is registered.
 
 use serde::{Deserialize, Serialize};
 
-use super::layers::{Field, Layers, Settings, Target};
+use super::{Field, Layers, Settings, Target};
 use crate::selector::Pattern;
 use crate::types::caller::Caller;
 use crate::types::ids::{CircuitName, Name};

@@ -1,14 +1,14 @@
-//! Exports the options that are set as the [entries](crate::policy::entries) of a policy file.
+//! Exports the options that are set as the [entries](crate::layers::entries) of a policy file.
 //! Applying the result to the same state changes nothing.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
-use super::Machine;
 use super::entry_plan::is_within;
+use crate::layers::Target;
+use crate::layers::entries::{ExportQuery, Exported};
+use crate::machine::Machine;
 use crate::policy::OptionSet;
-use crate::policy::entries::{ExportQuery, Exported};
-use crate::policy::layers::Target;
 use crate::selector::Selector;
 
 impl Machine {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::policy::profile::Profile;
+use crate::layers::profile::Profile;
 use crate::policy::spec::{Kind, OPTIONS, Value};
 use crate::policy::{ClassRules, GlobalOptions, OptionSet, Policy, PolicyChange, PolicyOption};
 use crate::selector::Selector;

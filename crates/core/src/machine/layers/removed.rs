@@ -8,13 +8,13 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use super::Machine;
-use super::circuits::not_found;
 use crate::circuit::Circuit;
 use crate::circuit::policy_source::PolicySource;
 use crate::command::reply::Refusal;
 use crate::command::{Caller, Register};
-use crate::policy::layers::{Layers, Target};
+use crate::layers::{Layers, Target};
+use crate::machine::Machine;
+use crate::machine::circuits::not_found;
 use crate::selector::Selector;
 use crate::status::condition::Condition;
 use crate::status::mode::Mode;
@@ -27,7 +27,7 @@ use crate::types::time::ClusterTime;
 
 impl Machine {
     /// The registered circuit of a name, or else the one that its kept settings would give.
-    pub(super) fn find(&self, name: &CircuitName) -> Result<Cow<'_, Circuit>, Refusal> {
+    pub(in crate::machine) fn find(&self, name: &CircuitName) -> Result<Cow<'_, Circuit>, Refusal> {
         if let Some(circuit) = self.circuit(name) {
             return Ok(Cow::Borrowed(circuit));
         }
@@ -43,7 +43,7 @@ impl Machine {
     }
 
     /// The circuit that a kept name would become with these layers.
-    pub(super) fn with_layers(&self, name: &CircuitName, layers: &Layers) -> Option<Circuit> {
+    pub(in crate::machine) fn with_layers(&self, name: &CircuitName, layers: &Layers) -> Option<Circuit> {
         let metadata = self.state.kept.get(name)?.last_metadata();
         let source = PolicySource {
             overrides: layers.merged().policy,
@@ -145,7 +145,12 @@ impl Machine {
     }
 
     /// Whether a selector matches a registered circuit at `now`.
-    pub(super) fn selects(&self, selector: &Selector, circuit: &Circuit, now: ClusterTime) -> bool {
+    pub(in crate::machine) fn selects(
+        &self,
+        selector: &Selector,
+        circuit: &Circuit,
+        now: ClusterTime,
+    ) -> bool {
         circuit.matches_at(selector, now) && self.is_idle_for(selector, circuit.active_at, now)
     }
 

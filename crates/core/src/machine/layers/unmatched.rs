@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Machine;
 use super::entry_plan::is_within;
 use crate::access::include_scope;
-use crate::policy::effects::{IdleBinding, MAX_GROUPS, MAX_UNREGISTERED};
-use crate::policy::entries::Apply;
-use crate::policy::layers::Target;
+use crate::layers::Target;
+use crate::layers::effects::{IdleBinding, MAX_GROUPS, MAX_UNREGISTERED};
+use crate::layers::entries::Apply;
+use crate::machine::Machine;
 use crate::selector::Selector;
 use crate::tables::profile_table::Profiles;
 use crate::types::ids::{CircuitName, Name};
@@ -16,7 +16,10 @@ use crate::types::ids::{CircuitName, Name};
 impl Machine {
     /// The number of the request's circuits that are not registered, and the first of them, each
     /// with a circuit that may be meant.
-    pub(super) fn unregistered_names(&self, apply: &Apply) -> (u64, Vec<(CircuitName, Option<CircuitName>)>) {
+    pub(in crate::machine) fn unregistered_names(
+        &self,
+        apply: &Apply,
+    ) -> (u64, Vec<(CircuitName, Option<CircuitName>)>) {
         let is_visible = |name: &&CircuitName| include_scope(&apply.scopes, name.scope.as_deref());
         let named = apply.entries.iter().filter_map(|entry| match &entry.target {
             Target::Circuit(name) => Some(name),
@@ -44,7 +47,7 @@ impl Machine {
     }
 
     /// `after`: the profiles as they are afterwards.
-    pub(super) fn idle_bindings(&self, apply: &Apply, after: &Profiles) -> Vec<IdleBinding> {
+    pub(in crate::machine) fn idle_bindings(&self, apply: &Apply, after: &Profiles) -> Vec<IdleBinding> {
         let named = apply
             .entries
             .iter()
@@ -104,7 +107,7 @@ impl Machine {
 
     /// The first owners that a request with `prune` does not prune, with the number of their
     /// entries that it lacks.
-    pub(super) fn other_owners(&self, apply: &Apply) -> Vec<(Name, u64)> {
+    pub(in crate::machine) fn other_owners(&self, apply: &Apply) -> Vec<(Name, u64)> {
         if apply.prune.is_empty() {
             return Vec::new();
         }
