@@ -11,26 +11,25 @@ mod leading_options;
 mod process;
 mod systemd;
 
-// The commands that prepare and run a node, and the files for a shell.
-mod cert;
-mod config;
-mod init;
-mod serve;
-mod shell;
+// What the commands for a running cluster share: its responses as text and JSON, common arguments,
+// the connection, and the lookup of circuits and hosts by name.
+mod output;
 
-// The commands for a cluster and its backups, and a temporary cluster.
-mod client;
-mod dev;
+mod args;
 
-// The sidecar for programs without a client.
-mod proxy;
+mod connection;
+
+mod lookup;
+
+// One module for each command, or group of commands.
+mod commands;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
 
-use crate::client::ClientCommand;
-use crate::config::{ConfigArgs, ConfigCommand};
+use crate::commands::config::{self, ConfigArgs, ConfigCommand};
+use crate::commands::{ClientCommand, cert, dev, init, proxy, serve, shell};
 
 #[cfg(feature = "jemalloc")]
 #[global_allocator]
@@ -88,7 +87,7 @@ fn main() -> ExitCode {
         Command::Init(args) => init::run(&args),
         Command::Cert(command) => cert::run(command),
         Command::Config(command) => config::run(command),
-        Command::Client(command) => client::run(*command),
+        Command::Client(command) => commands::run(*command),
         Command::Proxy(args) => proxy::run(*args),
         Command::Completions(args) => shell::completions(&args, Brama::command()),
         Command::Man(args) => shell::man(&args, Brama::command()),

@@ -168,21 +168,15 @@ fn uses(modules: &BTreeMap<PathBuf, String>) -> BTreeSet<(&Path, &Path)> {
 #[test]
 fn no_import_of_the_command_line_runs_upwards() {
     let modules = command_line();
-    for parent in ["", "client"].map(Path::new) {
-        let layers = declared_modules(&modules[parent]);
-        assert!(layers.len() > 3, "{layers:?}");
-        let layer_of = |module: &Path| {
-            layers
-                .iter()
-                .position(|layer| module.starts_with(parent.join(layer)))
-        };
-        let mut wrong = uses(&modules);
-        wrong.retain(|(user, used)| layer_of(user).is_some() && layer_of(user) < layer_of(used));
-        assert!(
-            wrong.is_empty(),
-            "the first of each pair imports the second: {wrong:#?}"
-        );
-    }
+    let layers = declared_modules(&modules[Path::new("")]);
+    assert!(layers.len() > 3, "{layers:?}");
+    let layer_of = |module: &Path| layers.iter().position(|layer| module.starts_with(layer));
+    let mut wrong = uses(&modules);
+    wrong.retain(|(user, used)| layer_of(user).is_some() && layer_of(user) < layer_of(used));
+    assert!(
+        wrong.is_empty(),
+        "the first of each pair imports the second: {wrong:#?}"
+    );
 }
 
 #[test]
