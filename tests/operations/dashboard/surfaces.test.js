@@ -11,12 +11,12 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { isDeepStrictEqual, promisify } from "node:util";
 
-import { readEvents } from "../../../crates/dashboard/assets/event-stream.js";
+import { readEvents } from "../../../crates/node/dashboard/event-stream.js";
 import { startBrowser } from "./browser.js";
 import { binary, Cluster, PATIENCE_MS } from "./cluster.js";
 
-/** @typedef {import("../../../crates/dashboard/assets/types.js").Circuit} Circuit */
-/** @typedef {import("../../../crates/dashboard/assets/types.js").Condition} Condition */
+/** @typedef {import("../../../crates/node/dashboard/types.js").Circuit} Circuit */
+/** @typedef {import("../../../crates/node/dashboard/types.js").Condition} Condition */
 
 /** The policies of the circuits. Nobody calls `job` during most of its outage. */
 const POLICIES = { plain: "built-in", adaptive: "adaptive", job: "adaptive" };

@@ -3,20 +3,20 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { commandIn, namesIn } from "../../../crates/dashboard/assets/commands.js";
-import { readEvents } from "../../../crates/dashboard/assets/event-stream.js";
-import { clock, duration, parseDuration, parseTime, percent, roughly, visible } from "../../../crates/dashboard/assets/format.js";
-import { Model } from "../../../crates/dashboard/assets/model.js";
-import { changeText, changesIn, eventChangeText, originText } from "../../../crates/dashboard/assets/policy.js";
-import { problemsOf } from "../../../crates/dashboard/assets/problems.js";
-import { RecentEvents, repeats } from "../../../crates/dashboard/assets/recent-events.js";
-import { reworded } from "../../../crates/dashboard/assets/refusals.js";
-import { maySee } from "../../../crates/dashboard/assets/scopes.js";
-import { drawing } from "../../../crates/dashboard/assets/stalls.js";
-import { detail, failures, happened, interventions, meaning, stretches } from "../../../crates/dashboard/assets/state.js";
-import { suspectText, suspectsOf } from "../../../crates/dashboard/assets/suspensions.js";
-import { fittingRange, marks, scale } from "../../../crates/dashboard/assets/axes.js";
-import { callsIn, shownFigures, shownRates, trafficIn } from "../../../crates/dashboard/assets/traffic.js";
+import { commandIn, namesIn } from "../../../crates/node/dashboard/commands.js";
+import { readEvents } from "../../../crates/node/dashboard/event-stream.js";
+import { clock, duration, parseDuration, parseTime, percent, roughly, visible } from "../../../crates/node/dashboard/format.js";
+import { Model } from "../../../crates/node/dashboard/model.js";
+import { changeText, changesIn, eventChangeText, originText } from "../../../crates/node/dashboard/policy.js";
+import { problemsOf } from "../../../crates/node/dashboard/problems.js";
+import { RecentEvents, repeats } from "../../../crates/node/dashboard/recent-events.js";
+import { reworded } from "../../../crates/node/dashboard/refusals.js";
+import { maySee } from "../../../crates/node/dashboard/scopes.js";
+import { drawing } from "../../../crates/node/dashboard/stalls.js";
+import { detail, failures, happened, interventions, meaning, stretches } from "../../../crates/node/dashboard/state.js";
+import { suspectText, suspectsOf } from "../../../crates/node/dashboard/suspensions.js";
+import { fittingRange, marks, scale } from "../../../crates/node/dashboard/axes.js";
+import { callsIn, shownFigures, shownRates, trafficIn } from "../../../crates/node/dashboard/traffic.js";
 
 test("a date of another year has its year", () => {
   assert.match(clock("2020-06-15T12:00:00Z"), /2020/);

@@ -21,7 +21,7 @@ fn the_manual_has_every_option_with_its_default() {
 
 #[test]
 fn the_dashboard_has_every_option() {
-    let script = include_str!("../../../dashboard/assets/policy.js").replace([' ', '\n'], "");
+    let script = include_str!("../../../node/dashboard/policy.js").replace([' ', '\n'], "");
     for option in OPTIONS {
         let row = format!("[{:?},{:?},", option.name, option.field);
         assert!(script.contains(&row), "dashboard/policy.js lacks {row}");

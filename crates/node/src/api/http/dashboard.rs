@@ -1,4 +1,6 @@
-//! Serves the [dashboard](brama_dashboard).
+//! Serves the dashboard: a single page of plain JavaScript modules, which calls the HTTP API.
+
+mod files;
 
 use std::sync::Arc;
 
@@ -27,12 +29,12 @@ pub(crate) fn router(guard: Guard, access: Option<Arc<AccessControl>>) -> Router
             (CONTENT_TYPE, "text/html; charset=utf-8"),
             (CACHE_CONTROL, "no-store"),
         ];
-        (headers, brama_dashboard::page())
+        (headers, files::page())
     };
     let mut router = Router::new()
         .route("/ui/{folder}/{*name}", get(file))
         .merge(session::router(guard.clone(), access));
-    for path in brama_dashboard::PAGES {
+    for path in files::PAGES {
         router = router.route(path, get(page));
     }
     router
@@ -41,7 +43,7 @@ pub(crate) fn router(guard: Guard, access: Option<Arc<AccessControl>>) -> Router
 }
 
 async fn file(Path((folder, name)): Path<(String, String)>) -> Response {
-    let Some((content_type, content)) = brama_dashboard::file(&folder, &name) else {
+    let Some((content_type, content)) = files::file(&folder, &name) else {
         let text = "this node has another version of the dashboard: load the page again";
         return Problem::new(StatusCode::NOT_FOUND, text).into_response();
     };

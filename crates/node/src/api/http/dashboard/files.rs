@@ -1,4 +1,4 @@
-//! The dashboard: the files in `assets`, which are part of the program.
+//! The files of the dashboard, which are compiled in from the crate's folder `dashboard`.
 //!
 //! Browsers run these files as they are; there is no build step. A page loads its files from a
 //! folder whose name is a hash of all of them. So browsers keep the files for good, and a page
@@ -9,14 +9,14 @@ use std::sync::LazyLock;
 use xxhash_rust::xxh3::Xxh3;
 
 /// The pages. The same file shows each of them.
-pub const PAGES: [&str; 6] = ["/", "/circuit", "/incidents", "/clients", "/service", "/cluster"];
-const PAGE: &str = include_str!("../assets/index.html");
+pub(super) const PAGES: [&str; 6] = ["/", "/circuit", "/incidents", "/clients", "/service", "/cluster"];
+const PAGE: &str = include_str!("../../../../dashboard/index.html");
 /// The placeholder in [`PAGE`] for the name of the folder.
 const HASH: &str = "HASH";
 
 macro_rules! files {
     ($($name:literal)*) => {
-        &[$(($name, include_str!(concat!("../assets/", $name)))),*]
+        &[$(($name, include_str!(concat!("../../../../dashboard/", $name)))),*]
     };
 }
 
@@ -91,13 +91,13 @@ static FOLDER: LazyLock<String> = LazyLock::new(|| {
 });
 
 /// The HTML of each of the [`PAGES`].
-pub fn page() -> String {
+pub(super) fn page() -> String {
     PAGE.replace(HASH, &FOLDER)
 }
 
 /// The content type and the content of `/ui/{folder}/{name}`. `None`: this version has no such
 /// file.
-pub fn file(folder: &str, name: &str) -> Option<(&'static str, String)> {
+pub(super) fn file(folder: &str, name: &str) -> Option<(&'static str, String)> {
     let found = FILES.iter().find(|(each, _)| *each == name);
     let (name, content) = found.filter(|_| folder == *FOLDER)?;
     // Browsers resolve names of packages only with a list in the page.
@@ -123,7 +123,7 @@ mod tests {
 
     #[test]
     fn all_files_are_served() {
-        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("assets");
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("dashboard");
         let names = |folder: &Path, prefix: &str| {
             let files = fs::read_dir(folder).unwrap();
             let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
