@@ -18,6 +18,7 @@ mod grants;
 mod origin;
 mod owner;
 mod peer;
+mod port;
 mod profiles;
 mod rate_limit;
 mod rules;
@@ -31,8 +32,8 @@ pub(crate) use self::caller::{
 };
 pub(crate) use self::claim::SessionCookie;
 pub(crate) use self::control::AccessControl;
-pub(crate) use self::origin::{Origin, run_from};
+pub(crate) use self::origin::Origin;
 pub(crate) use self::owner::write_owner_token;
-pub(crate) use self::peer::Peer;
+pub(crate) use self::port::PortAccess;
 pub(crate) use self::profiles::{hides_profile, sees_profile, without_details};
 pub(crate) use self::rules::is_for_observers;

@@ -22,6 +22,8 @@ use brama_core::{Command, Refusal};
 use brama_proto::reason::ErrorReason;
 use brama_proto::{convert, v1};
 use brama_raft::Replica;
+use brama_server::request_stats::RequestStats;
+use brama_sync::Fleet;
 
 use self::grpc::EventMessageCache;
 pub use self::similar_names::NormalizeName;
@@ -29,14 +31,13 @@ use self::similar_names::SimilarNames;
 use self::warnings::Warnings;
 use crate::access::{self, AccessControl, Origin};
 use crate::config::{Config, OriginConfig};
-use crate::deciding::Fleet;
 use crate::events::notifier::EventNotifier;
 use crate::events::subscriber_limit::SubscriberLimit;
 use crate::history::NodeHistory;
 use crate::monitor::Monitor;
 use crate::security::Security;
-use crate::server::request_stats::RequestStats;
 use crate::tasks::backups::Schedule;
+use crate::tasks::controller::Control;
 use crate::tasks::webhooks;
 use crate::{backup, errors};
 
@@ -59,6 +60,7 @@ pub struct Api {
     subscribers: SubscriberLimit,
     notifier: EventNotifier,
     fleet: Arc<Fleet>,
+    control: Control,
     history: NodeHistory,
     monitor: Monitor,
     webhooks: Arc<webhooks::Sender>,
@@ -85,6 +87,7 @@ impl Api {
         normalize: NormalizeName,
         notifier: EventNotifier,
         fleet: Arc<Fleet>,
+        control: Control,
         history: NodeHistory,
         webhooks: Arc<webhooks::Sender>,
         config: &Config,
@@ -109,6 +112,7 @@ impl Api {
             replica,
             notifier,
             fleet,
+            control,
             history,
             webhooks,
             cluster_name: config.cluster.name.as_str().into(),

@@ -1,7 +1,5 @@
-//! The errors of a node as gRPC statuses, and as [`problem`]s of HTTP. Those that the fake cluster
-//! of the client sends too are in [`brama_proto::status`].
-
-pub(crate) mod problem;
+//! The errors of a node as gRPC statuses. Those that the fake cluster of the client sends too are in
+//! [`brama_proto::status`], and [`brama_server::problem`] turns a status into an HTTP response.
 
 use tonic::{Code, Status};
 
@@ -43,14 +41,6 @@ pub(crate) fn tokens_not_known() -> Status {
 pub(crate) fn not_a_member() -> Status {
     let text = "this node has not joined the cluster yet; nothing was changed, try another node";
     retryable(Code::Unavailable, ErrorReason::NoLeader, text)
-}
-
-/// This node has no room for a connection. `cause`: which limit it has reached.
-pub(crate) fn node_is_full(cause: &str) -> Status {
-    let text = format!(
-        "this node has no room for another connection: {cause}. Nothing was changed, try another node"
-    );
-    retryable(Code::Unavailable, ErrorReason::Overloaded, text)
 }
 
 /// A read that this node cannot serve.

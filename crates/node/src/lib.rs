@@ -12,12 +12,10 @@ pub mod system_clock;
 
 pub mod config;
 
-// The client port: certificates and tokens, the rights of callers, and connections.
+// The client port: certificates and tokens, and the rights of callers.
 pub mod security;
 
 mod access;
-
-mod server;
 
 // What happened in the last weeks, and copies of the whole state.
 mod history;
@@ -30,9 +28,6 @@ mod monitor;
 
 // The work that no request asks for.
 pub mod tasks;
-
-// Serves the clients that decide locally.
-mod deciding;
 
 mod metrics;
 

@@ -33,23 +33,24 @@ use brama_core::FeatureLevel;
 use brama_core::limits::Limits;
 use brama_raft::environment::Isolated;
 use brama_raft::{Options, Origin, Replica, TimeSource, Timing, fault_build};
+use brama_server::connection_limit::ConnectionLimit;
+use brama_server::request_stats::RequestStats;
+use brama_server::{GrpcService, Services, accept};
+use brama_sync::Fleet;
 
 use crate::access::{self, AccessControl};
+use crate::access::{PortAccess, is_for_observers};
 use crate::api::http::dashboard;
 use crate::api::http::guard::Guard;
 use crate::api::http::operations::Operations;
 use crate::api::{Api, NormalizeName, grpc};
 use crate::config::{Config, DefaultsConfig, OriginConfig, first_command};
-use crate::deciding::Fleet;
 use crate::events::notifier::EventNotifier;
 use crate::events::subscriber_limit::SubscriberLimit;
 use crate::history::NodeHistory;
 use crate::metrics::{Metrics, Sources};
 use crate::monitor::health::{Health, advise_without_majority, log_lag};
 use crate::security::{Security, SecurityError};
-use crate::server::connection_limit::ConnectionLimit;
-use crate::server::request_stats::RequestStats;
-use crate::server::{self, GrpcService, Services, accept};
 use crate::tasks::backups::Schedule;
 use crate::tasks::controller::Control;
 use crate::tasks::departures::Departures;
@@ -199,7 +200,7 @@ impl Node {
         };
         let listener = accept::listen(client_listen).map_err(listen_error)?;
         let client_address = listener.local_addr().map_err(listen_error)?;
-        let stats = Arc::new(RequestStats::new(&DESCRIPTORS)?);
+        let stats = Arc::new(RequestStats::new(&DESCRIPTORS, is_for_observers)?);
         let options = Options {
             found_backups: backup::found_without_data(&config).await,
             ..replica_options(&config, Arc::new(config.clock.clone()), &security)
@@ -233,7 +234,6 @@ impl Node {
         // It stops with the timers, after the calls in flight.
         let (fleet, serve_fleet) = Fleet::new(
             replica.clone(),
-            control.clone(),
             quorum.clone(),
             config.limits.max_watch_bytes,
             node.stop_timers.clone(),
@@ -243,7 +243,9 @@ impl Node {
             stopping: node.stop_monitors.clone(),
         });
         let subscribers = SubscriberLimit::new(config.limits.max_subscribers);
-        let connections = Arc::new(ConnectionLimit::new(&config.limits));
+        let budget = config.limits.budget();
+        let is_lowered = budget.clients < config.limits.max_connections;
+        let connections = Arc::new(ConnectionLimit::new(budget.clients, budget.spare, is_lowered));
         let access = match access_control(&config, &replica, &stats).await {
             Ok(access) => access,
             Err(error) => {
@@ -257,6 +259,7 @@ impl Node {
             normalize,
             notifier.clone(),
             fleet.clone(),
+            control.clone(),
             history.clone(),
             node.webhooks.clone(),
             &config,
@@ -275,6 +278,7 @@ impl Node {
             requests: stats,
             subscribers,
             fleet,
+            control: control.clone(),
             connections: connections.clone(),
             access: access.clone(),
             security: security.clone(),
@@ -445,7 +449,7 @@ impl Node {
         &self,
         listener: tokio::net::TcpListener,
         connections: Arc<ConnectionLimit>,
-        services: Services<impl GrpcService>,
+        services: Services<impl GrpcService, PortAccess>,
         idle_timeout: Duration,
     ) {
         let (close_port, cut) = (self.close_port.clone(), self.cut_connections.clone());
@@ -455,7 +459,7 @@ impl Node {
             cut.clone(),
             self.security.tls().cloned(),
         );
-        let serve = server::serve(incoming, connections, services, idle_timeout, close_port.clone());
+        let serve = brama_server::serve(incoming, connections, services, idle_timeout, close_port.clone());
         let serve = async move {
             // `None`: the connections were cut.
             let _ = cut.run_until_cancelled_owned(serve).await;

@@ -47,20 +47,21 @@ use prometheus_client::registry::Registry;
 use brama_core::Machine;
 use brama_core::access::Rights;
 use brama_raft::Replica;
+use brama_server::connection_limit::ConnectionLimit;
+use brama_server::request_stats::RequestStats;
+use brama_sync::Fleet;
 
 use self::encoder::{Encoder, MetricGroup};
 use self::process::Process;
 use crate::access::AccessControl;
 use crate::config::Config;
-use crate::deciding::Fleet;
 use crate::events::subscriber_limit::SubscriberLimit;
 use crate::history::NodeHistory;
 use crate::monitor::Monitor;
 use crate::monitor::health::Health;
 use crate::security::Security;
-use crate::server::connection_limit::ConnectionLimit;
-use crate::server::request_stats::RequestStats;
 use crate::tasks::backups::Schedule;
+use crate::tasks::controller::Control;
 
 /// The format of a scrape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,6 +107,7 @@ pub(crate) struct Sources {
     pub(crate) requests: Arc<RequestStats>,
     pub(crate) subscribers: SubscriberLimit,
     pub(crate) fleet: Arc<Fleet>,
+    pub(crate) control: Control,
     pub(crate) connections: Arc<ConnectionLimit>,
     pub(crate) security: Security,
     pub(crate) access: Option<Arc<AccessControl>>,
@@ -123,6 +125,7 @@ impl Metrics {
             requests,
             subscribers,
             fleet,
+            control,
             connections,
             security,
             access,
@@ -152,7 +155,7 @@ impl Metrics {
         add.group("history", move |encoder| history::write(encoder, &history));
         add.group("clients", move |encoder| {
             clients::write(encoder, &replica, &subscribers, &connections)?;
-            clients::write_fleet(encoder, &fleet)
+            clients::write_fleet(encoder, &fleet, &control)
         });
         add.group("security", move |encoder| {
             security::write(encoder, &security, &of_tokens)

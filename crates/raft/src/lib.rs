@@ -58,7 +58,7 @@ pub use membership::old_members::{running_members, serving_majority};
 pub use options::{Options, Origin, Timing};
 pub use replica::Replica;
 pub use rpc::history_service::{HistoryHandler, HistoryStream};
-pub use stats::{NodeStats, SnapshotStats, histogram};
+pub use stats::{NodeStats, SnapshotStats};
 pub use status::{Agreement, Applied, ClusterStatus, Compared, DiskState, Leadership, MemberStatus, Role};
 pub use storage::data_dir::StoppedNode;
 pub use storage::data_dir::{

@@ -3,15 +3,14 @@
 //! Each part counts with its own atomics. [`NodeStats`] is a copy of all of them at one moment. A
 //! new statistic needs a field there, and a line in [`Replica::stats`](crate::Replica::stats).
 
-pub mod histogram;
 pub(crate) mod replication_lag;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
+use brama_histogram::{BYTES, Distribution, Histogram, LONG_MICROS, NUMBERS, SHORT_MICROS};
 use parking_lot::Mutex;
 
-use self::histogram::{BYTES, Distribution, Histogram, LONG_MICROS, NUMBERS, SHORT_MICROS};
 use self::replication_lag::ReplicationLag;
 
 /// Counted since this process started the replica, unless a field says "now".

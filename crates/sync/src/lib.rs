@@ -51,6 +51,7 @@ mod logic;
 mod memory;
 mod pace;
 mod sampling;
+mod service;
 mod shares;
 mod spread;
 mod stream;
@@ -62,6 +63,7 @@ use std::time::Duration;
 pub use self::group::{BatchOptions, Group, Priority, Queued, Report};
 pub use self::logic::{FleetLogic, LocalState};
 pub use self::memory::{MemoryFull, Reservation};
+pub use self::service::Fleet;
 pub use self::stream::{Stream, StreamOptions};
 pub use self::view::Wanted;
 

@@ -17,6 +17,7 @@ use tonic_types::StatusExt as _;
 use brama_core::access::Rights;
 use brama_proto::reason::ErrorReason;
 use brama_raft::Replica;
+use brama_server::problem::{Problem, is_of_dashboard, without_challenge};
 
 use super::caller::{self, Caller, Grant, Means};
 use super::claim::Claim;
@@ -28,7 +29,6 @@ use super::stream_guard::{self, is_grpc};
 use super::unprotected::{Unprotected, Usage};
 use crate::DESCRIPTORS;
 use crate::config::{Config, SecurityMode};
-use crate::errors::problem::{Problem, is_of_dashboard, without_challenge};
 use crate::errors::{self, unauthenticated};
 use crate::security::expiring_tokens::log_expiring_tokens;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::caller::{self, Grant};
 
 tokio::task_local! {
-    static ADDRESS: Option<IpAddr>;
+    static ADDRESS: IpAddr;
 }
 
 /// The sender of a request, as the list of clients shows it. Cheap to clone.
@@ -28,7 +28,7 @@ impl Origin {
             },
             None => Self {
                 grant: None,
-                address: ADDRESS.try_with(|address| *address).ok().flatten(),
+                address: ADDRESS.try_with(|address| *address).ok(),
                 is_encrypted: false,
             },
         }
@@ -44,6 +44,6 @@ impl Origin {
 }
 
 /// Runs a request from this address, on a node without access control.
-pub(crate) fn run_from<F: Future>(address: Option<IpAddr>, request: F) -> impl Future<Output = F::Output> {
+pub(super) fn run_from<F: Future>(address: IpAddr, request: F) -> impl Future<Output = F::Output> {
     ADDRESS.scope(address, request)
 }

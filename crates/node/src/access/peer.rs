@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use http::HeaderMap;
 use ipnet::IpNet;
 
+use brama_server::Remote;
 use brama_tls::Identity;
 
 use super::unprotected::ConnectionMarks;
@@ -12,23 +13,25 @@ use super::unprotected::ConnectionMarks;
 /// Whose connection it is. Dropped when the connection ends.
 #[derive(Debug)]
 pub(crate) struct Peer {
-    from: IpAddr,
+    pub(super) from: IpAddr,
     /// From its certificate.
     pub(super) identity: Option<Identity>,
     pub(super) is_encrypted: bool,
     pub(super) marks: ConnectionMarks,
 }
 
-impl Peer {
-    pub(crate) fn new(from: IpAddr, identity: Option<Identity>, is_encrypted: bool) -> Self {
+impl From<Remote> for Peer {
+    fn from(remote: Remote) -> Self {
         Self {
-            from,
-            identity,
-            is_encrypted,
+            from: remote.address,
+            identity: remote.identity,
+            is_encrypted: remote.is_encrypted,
             marks: ConnectionMarks::default(),
         }
     }
+}
 
+impl Peer {
     /// The address of the client that has sent a request.
     ///
     /// Each proxy appends the address of its own client to `X-Forwarded-For`. So the list is read
@@ -84,7 +87,11 @@ mod tests {
             for line in lines {
                 headers.append("x-forwarded-for", line.as_bytes().try_into().unwrap());
             }
-            let peer = Peer::new(from.parse().unwrap(), None, true);
+            let peer = Peer::from(Remote {
+                address: from.parse().unwrap(),
+                identity: None,
+                is_encrypted: true,
+            });
             assert_eq!(
                 peer.client_address(&headers, &trusted).to_string(),
                 expected,

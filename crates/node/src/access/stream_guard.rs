@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use brama_server::problem::Problem;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
@@ -16,7 +17,6 @@ use tonic::Status;
 use tonic::body::Body;
 
 use crate::errors;
-use crate::errors::problem::Problem;
 
 /// Ends a stream with an error when `revoked` is cancelled, or after `time_left`. Other responses
 /// are sent completely, such as that to the revocation itself.

@@ -51,13 +51,14 @@ use brama_proto::v1::monitor_server::MonitorServer;
 use brama_proto::v1::nodes_server::NodesServer;
 use brama_proto::v1::policies_server::PoliciesServer;
 use brama_proto::v1::webhooks_server::WebhooksServer;
+use brama_server::messages::check_size;
+use brama_server::{Services, blocking};
 
 pub(super) use self::event_message_cache::EventMessageCache;
 use super::Api;
 use super::http::guard::{Guard, check_host_of_http1};
 use super::http::json;
-use crate::server::messages::check_size;
-use crate::server::{Services, blocking};
+use crate::access::PortAccess;
 use crate::{DESCRIPTORS, errors};
 
 /// The timeout of a call whose client sets none.
@@ -76,7 +77,7 @@ pub(crate) fn services(
     api: Api,
     health: HealthServer<HealthService>,
     guard: Guard,
-) -> Result<Services<CircuitsServer<Api>>, tonic_reflection::server::Error> {
+) -> Result<Services<CircuitsServer<Api>, PortAccess>, tonic_reflection::server::Error> {
     let reflection = || {
         let builder = tonic_reflection::server::Builder::configure();
         DESCRIPTORS.into_iter().fold(builder, |builder, set| {
@@ -120,7 +121,7 @@ pub(crate) fn services(
         fleet: Box::new(move |request| fleet.clone().call(request)),
         router,
         stats,
-        access,
+        access: PortAccess(access),
     })
 }
 

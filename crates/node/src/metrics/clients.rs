@@ -3,11 +3,12 @@
 use std::fmt;
 
 use brama_raft::Replica;
+use brama_server::connection_limit::ConnectionLimit;
+use brama_sync::Fleet;
 
 use super::encoder::Encoder;
-use crate::deciding::Fleet;
 use crate::events::subscriber_limit::SubscriberLimit;
-use crate::server::connection_limit::ConnectionLimit;
+use crate::tasks::controller::Control;
 
 /// Subscribers are counted above each of these lags, in events.
 const LAG_THRESHOLDS: [(&str, u64); 5] = [
@@ -76,7 +77,7 @@ pub(super) fn write(
     )
 }
 
-pub(super) fn write_fleet(encoder: &mut Encoder<'_>, fleet: &Fleet) -> fmt::Result {
+pub(super) fn write_fleet(encoder: &mut Encoder<'_>, fleet: &Fleet, control: &Control) -> fmt::Result {
     encoder.gauge(
         "brama_fleet_clients",
         "Deciding clients that watch circuits on this node",
@@ -90,18 +91,18 @@ pub(super) fn write_fleet(encoder: &mut Encoder<'_>, fleet: &Fleet) -> fmt::Resu
     encoder.gauge(
         "brama_controller_bytes",
         "Memory of the controller, which has a fixed limit",
-        fleet.control.bytes(),
+        control.bytes(),
     )?;
     encoder.counters(
         "brama_controller_decisions_total",
         "Decisions of the controller that this node has proposed as the leader",
         ["rule"],
-        fleet.control.decisions().map(|(rule, count)| ([rule], count)),
+        control.decisions().map(|(rule, count)| ([rule], count)),
     )?;
     encoder.counter(
         "brama_controller_panics_total",
         "Bugs after which the controller has forgotten the clients of one circuit",
-        fleet.control.panics(),
+        control.panics(),
     )?;
     encoder.gauge(
         "brama_fleet_report_interval_seconds",

@@ -7,7 +7,7 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::exemplar::Exemplar;
 
-use brama_raft::histogram::Distribution;
+use brama_histogram::Distribution;
 
 /// Encodes the metrics of one group. Names are complete, with unit and `_total`, so that they can
 /// be found in `docs/reference/metrics.md`.

@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use brama_server::request_stats::RequestStats;
+
 use super::encoder::{Encoder, Scale};
-use crate::server::request_stats::RequestStats;
 
 pub(super) fn write(encoder: &mut Encoder<'_>, stats: &RequestStats) -> fmt::Result {
     // A method has series only after its first call: most methods are never called on most nodes.

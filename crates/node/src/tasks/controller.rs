@@ -20,9 +20,9 @@ use brama_core::controller::memory::ClientId;
 use brama_core::{CircuitName, ClusterTime, Machine};
 use brama_proto::convert::division_text;
 use brama_raft::{ProposeError, Replica, Role};
+use brama_server::blocking;
 
 use self::reasons::Reasons;
-use crate::server::blocking;
 
 /// The time between two feedings on a follower. The state machine keeps the observations of that
 /// time for 160,000 report items a second.

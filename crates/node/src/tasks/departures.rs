@@ -12,10 +12,10 @@ use brama_core::CircuitName;
 use brama_core::controller::memory::ClientId;
 use brama_proto::v1;
 use brama_raft::Replica;
+use brama_server::blocking;
 
 use super::controller::Control;
 use crate::monitor::merge;
-use crate::server::blocking;
 
 /// The time between two questions. A client has left if it is missing twice in a row.
 const INTERVAL: Duration = Duration::from_secs(5);

@@ -19,7 +19,7 @@ use brama_core::{CircuitName, Machine, Name};
 use brama_proto::{convert, v1};
 use brama_raft::Replica;
 
-use crate::server::blocking;
+use brama_server::blocking;
 
 /// The time between two reviews.
 const INTERVAL: Duration = Duration::from_secs(5);

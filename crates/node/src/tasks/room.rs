@@ -12,7 +12,7 @@ use brama_core::Machine;
 use brama_proto::v1;
 use brama_raft::Replica;
 
-use crate::server::blocking;
+use brama_server::blocking;
 
 /// The time between two looks at the number of circuits.
 const INTERVAL: Duration = Duration::from_millis(100);

@@ -22,6 +22,7 @@ use brama_proto::reason::ErrorReason;
 use brama_proto::v1::fleet_server::Fleet;
 use brama_proto::{convert, v1};
 use brama_raft::ProposeError;
+use brama_sync::{BatchOptions, MemoryFull, StreamOptions, Wanted};
 
 use super::report_stream::error_response;
 use super::{MAX_TIMEOUT, open};
@@ -29,7 +30,6 @@ use crate::access::Origin;
 use crate::api::warnings::session_id;
 use crate::api::{Api, MAX_CATCH_UP, unexpected};
 use crate::{access, errors};
-use brama_sync::{BatchOptions, MemoryFull, StreamOptions, Wanted};
 
 const MAX_PERMITS: usize = 16;
 const DEFAULT_HEARTBEAT_MS: u32 = 1000;
@@ -352,7 +352,7 @@ impl Api {
         };
         self.monitor.clients.record(&origin, info, Some(&batch), now);
         let settles = session.filter(|_| reads_views && !request.can_wait);
-        let failing = settles.map_or_else(Vec::new, |_| self.fleet.control.failing_circuits(&batch));
+        let failing = settles.map_or_else(Vec::new, |_| self.control.failing_circuits(&batch));
         let (reply, applied) = self
             .fleet
             .report(instance, batch, options)
@@ -379,7 +379,7 @@ impl Api {
                 )
                 .await;
             if let Some(session) = settles.filter(|_| !failing.is_empty()) {
-                Box::pin(self.fleet.control.settle(failing, session.id, deadline)).await;
+                Box::pin(self.control.settle(failing, session.id, deadline)).await;
             }
         }
         Ok((results, Some(applied.revision)))

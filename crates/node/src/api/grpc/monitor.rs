@@ -73,9 +73,7 @@ impl Monitor for Api {
         self.ensure_consistency(None, Level::Local(true), deadline)
             .await?;
         let rights = access::limited_rights().unwrap_or(Rights::ALL);
-        let success_time = only
-            .as_ref()
-            .and_then(|name| self.fleet.control.success_time(name));
+        let success_time = only.as_ref().and_then(|name| self.control.success_time(name));
         let (monitor, replica) = (self.monitor.clone(), self.replica.clone());
         let (mut response, shown) = blocking(move || {
             monitor.with_traffic(only.as_ref(), |traffic| {

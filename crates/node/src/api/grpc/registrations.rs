@@ -9,12 +9,12 @@ use brama_core::layers::deployment::{Claim, Process};
 use brama_core::policy::Policy;
 use brama_core::{ClusterTime, Command, FeatureLevel, Machine, Refusal};
 use brama_proto::{VOCABULARY, convert, v1};
+use brama_sync::Wanted;
 
 use super::fleet::Circuits;
 use super::read_frozen;
 use crate::api::Api;
 use crate::errors;
-use brama_sync::Wanted;
 
 /// More policies are compared on a thread for blocking work.
 const MAX_INLINE_NOTES: usize = 16;

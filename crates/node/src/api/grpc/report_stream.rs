@@ -12,6 +12,7 @@ use brama_core::Command;
 use brama_core::command::reply::Reply;
 use brama_proto::reason::ErrorReason;
 use brama_proto::{convert, v1};
+use brama_server::batches::{Batch, Batches};
 use v1::report_stream_response::Result as Answer;
 
 use super::DEFAULT_TIMEOUT;
@@ -19,7 +20,6 @@ use crate::access::{self, Caller, Origin};
 use crate::api::warnings::session_id;
 use crate::api::{Api, unexpected};
 use crate::errors;
-use crate::server::batches::{Batch, Batches};
 
 /// The number of batches of one stream that are processed at the same time. If there are more, the
 /// stream is not read, and flow control stops the client.

@@ -11,11 +11,11 @@ use axum::http::{HeaderName, StatusCode};
 use axum::middleware::{from_fn_with_state, map_response};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
+use brama_server::problem::Problem;
 
 use super::guard::{Guard, check_host};
 use super::session;
 use crate::access::AccessControl;
-use crate::errors::problem::Problem;
 
 /// The page uses nothing from other servers, runs no scripts in its HTML, and cannot be shown
 /// inside of another page.

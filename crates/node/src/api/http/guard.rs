@@ -19,9 +19,9 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, Uri, Version};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
+use brama_server::problem::Problem;
 
 use crate::config::Config;
-use crate::errors::problem::Problem;
 
 /// The rules of this node. Cheap to clone.
 #[derive(Clone, Debug)]

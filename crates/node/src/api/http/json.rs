@@ -35,12 +35,12 @@ use axum::middleware::from_fn_with_state;
 use axum::response::IntoResponse as _;
 use axum::routing::{MethodFilter, get, on};
 use brama_raft::Replica;
+use brama_server::problem::Problem;
+use brama_server::request_stats::RequestStats;
 
 use self::call::Calls;
 use super::guard::{Guard, check_host};
 use crate::access::AccessControl;
-use crate::errors::problem::Problem;
-use crate::server::request_stats::RequestStats;
 
 /// The OpenAPI document. It is the same for all nodes of this version.
 static DOCUMENT: LazyLock<Bytes> = LazyLock::new(|| openapi::document(&route::all()).to_string().into());

@@ -17,14 +17,14 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use brama_server::problem::Problem;
+use brama_server::request_body::BODY_TIMEOUT;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::guard::Guard;
 use crate::access::{self, AccessControl, SessionCookie};
 use crate::errors;
-use crate::errors::problem::Problem;
-use crate::server::request_body::BODY_TIMEOUT;
 
 /// Anybody may send the body, which has only a token.
 const MAX_BODY_BYTES: usize = 4096;

@@ -15,12 +15,12 @@ use tonic::Status;
 use brama_core::limits::MAX_REQUEST_BYTES;
 use brama_proto::json::MessageType;
 use brama_proto::reason::ErrorReason;
+use brama_server::budget::{OverBudget, Reservation};
+use brama_server::problem::Problem;
+use brama_server::upload::Upload;
 
 use super::failure::Failure;
 use crate::errors;
-use crate::errors::problem::Problem;
-use crate::server::budget::{OverBudget, Reservation};
-use crate::server::upload::Upload;
 
 /// Of a body that is refused, the node skips this much, because many clients read the response
 /// only after they have sent everything.

@@ -20,6 +20,10 @@ use brama_proto::VOCABULARY as NEWEST_VOCABULARY;
 use brama_proto::json::{MessageType, Repairs};
 use brama_proto::reason::ErrorReason;
 use brama_raft::Replica;
+use brama_server::budget::{OverBudget, Reservation};
+use brama_server::problem::Problem;
+use brama_server::request_stats::{RequestStats, TrackedResponse};
+use brama_server::{blocking, cost};
 
 use super::failure::Failure;
 use super::request::RequestJson;
@@ -27,10 +31,6 @@ use super::route::{Route, VOCABULARY};
 use super::{body, idempotency, policy_files, stream};
 use crate::access::AccessControl;
 use crate::api::http::guard::Guard;
-use crate::errors::problem::Problem;
-use crate::server::budget::{OverBudget, Reservation};
-use crate::server::request_stats::{RequestStats, TrackedResponse};
-use crate::server::{blocking, cost};
 
 /// A larger message becomes JSON on a thread for blocking work.
 const MAX_INLINE_BYTES: usize = 64 * 1024;

@@ -5,8 +5,8 @@ use tonic::Status;
 use brama_core::types::text::cut;
 use brama_proto::json::JsonError;
 
-use crate::errors::problem::Problem;
-use crate::server::budget::OverBudget;
+use brama_server::budget::OverBudget;
+use brama_server::problem::Problem;
 
 /// An error repeats this much of the name of a field, which can be as long as its request.
 pub(super) const MAX_FIELD_BYTES: usize = 1024;

@@ -7,12 +7,12 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::mpsc;
 use std::time::Duration;
 
+use brama_server::overloaded::RETRY_AFTER;
+use brama_server::test_timers::lengthened;
 use tokio::sync::{Mutex, MutexGuard, oneshot};
 use tonic::Status;
 
 use crate::errors;
-use crate::server::overloaded::RETRY_AFTER;
-use crate::server::test_timers::lengthened;
 
 /// How long a file waits for others. The budget of requests keeps the queue short.
 const MAX_WAIT: Duration = Duration::from_secs(10);

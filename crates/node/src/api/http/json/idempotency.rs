@@ -12,11 +12,11 @@ use xxhash_rust::xxh3::Xxh3;
 use brama_core::types::idempotency_key::{self, NEEDED_LEVEL};
 use brama_proto::reason::ErrorReason;
 use brama_raft::Replica;
+use brama_server::problem::Problem;
 
 use super::request::RequestJson;
 use super::route::{Route, SESSION};
 use crate::errors;
-use crate::errors::problem::Problem;
 
 pub(super) const HEADER: &str = "idempotency-key";
 pub(super) const MAX_KEY_BYTES: usize = 255;

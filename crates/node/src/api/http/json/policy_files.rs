@@ -8,17 +8,17 @@ use prost::Message;
 use tonic::Status;
 
 use brama_core::types::text::cut;
+use brama_policy_file::{FileErrors, PolicyFiles};
 use brama_proto::v1;
 use brama_raft::Replica;
+use brama_server::budget::Reservation;
+use brama_server::cost;
+use brama_server::problem::Problem;
 
 use super::failure::{Failure, MAX_FIELD_BYTES};
 use super::file_thread::Turn;
 use super::route::Route;
 use crate::errors;
-use crate::errors::problem::Problem;
-use crate::server::budget::Reservation;
-use crate::server::cost;
-use brama_policy_file::{FileErrors, PolicyFiles};
 
 const TOML: &str = "application/toml";
 /// What errors call the file.

@@ -3,14 +3,14 @@
 use axum::http::{HeaderMap, StatusCode};
 use brama_core::types::text::cut;
 use brama_proto::json::{check_json_counts, with_valid_unicode};
+use brama_server::budget::OverBudget;
+use brama_server::problem::Problem;
 use prost_reflect::{FieldDescriptor, Kind, OneofDescriptor};
 use serde_json::{Map, Value};
 
 use super::failure::{Failure, MAX_FIELD_BYTES};
 use super::route::{Form, Parameter, Route, choice_of};
 use crate::errors;
-use crate::errors::problem::Problem;
-use crate::server::budget::OverBudget;
 
 /// The JSON of a request, before its types are checked.
 #[derive(Debug, Default)]

@@ -22,11 +22,11 @@ use tonic::{Code, Status};
 
 use brama_proto::json::MessageType;
 use brama_proto::v1;
+use brama_server::problem::Problem;
 use v1::watch_response::Message;
 
 use super::call::PREFIX_BYTES;
 use super::route::Route;
-use crate::errors::problem::Problem;
 
 /// A quiet stream gets a comment after this time, because proxies close idle connections.
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
