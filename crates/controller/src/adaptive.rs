@@ -1,4 +1,4 @@
-//! The option `adaptive`: admits as many calls as the dependency can answer.
+//! Implements the option `adaptive`, which admits as many calls as the dependency can answer.
 //!
 //! A circuit is *free*, *limited* to a rate (`limit.rs`), or *stopped* except for a search
 //! (`outage.rs`). `phase.rs` has these transitions, and takes the first that applies:
@@ -32,9 +32,9 @@
 
 mod answers;
 mod check;
-mod crowd;
 mod demand;
 mod division;
+mod heavy_callers;
 mod limit;
 mod numbers;
 mod outage;
@@ -158,8 +158,8 @@ impl Adaptive {
         });
         self.rate_limit.count(calls, details, at);
         let new = Tally::of(calls, details, begun, seconds(self.traffic.reported_at, at));
-        // A dead dependency fails the calls that are usually ignored too. The trickle must be sized
-        // for the time after it, when only some calls can show the recovery.
+        // A dead dependency fails the calls that are usually ignored too. The probe traffic must be
+        // sized for the time after it, when only some calls can show the recovery.
         if !self.is_stopped() {
             self.traffic.count_ignored(&new, calls.is_late);
             if last.is_some() {

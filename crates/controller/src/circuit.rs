@@ -10,7 +10,7 @@ use brama_core::{ClusterTime, Machine};
 use crate::adaptive::{Adaptive, LARGE_WORKING_FLEET, Reporter};
 use crate::evaluation::{Evaluation, Outcome};
 use crate::goodput::Meter;
-use crate::harm::Harm;
+use crate::incidents::IncidentDetector;
 use crate::table::Table;
 use crate::{Rule, Tuning};
 
@@ -28,7 +28,7 @@ pub(crate) struct Circuit {
     pub(crate) adaptive: Option<Box<Adaptive>>,
     /// With `adaptive`: the successes before and under a limit.
     meter: Option<Box<Meter>>,
-    pub(crate) harm: Harm,
+    pub(crate) incidents: IncidentDetector,
     /// The end of the pause after the last evaluation: see [`PAUSE_PER_ROW_US`].
     pub(crate) paused_until: ClusterTime,
 }
@@ -37,20 +37,20 @@ impl Circuit {
     /// A circuit of which only its replicated memory is known.
     pub(crate) fn restored(machine: &Machine, id: CircuitId) -> Self {
         let mut circuit = Self::default();
-        circuit.restore_harm(machine, id);
+        circuit.restore_incidents(machine, id);
         circuit
     }
 
     /// Replaces the measurements of harm with the stored ones.
-    pub(crate) fn restore_harm(&mut self, machine: &Machine, id: CircuitId) {
-        self.harm = Harm::restored(&machine.memory(id), machine.last_success_at(id));
+    pub(crate) fn restore_incidents(&mut self, machine: &Machine, id: CircuitId) {
+        self.incidents = IncidentDetector::restored(&machine.memory(id), machine.last_success_at(id));
     }
 
     /// Counts an observation. Returns whether the circuit must be evaluated.
     pub(crate) fn observe(&mut self, observation: &Observation, machine: &Machine, tuning: &Tuning) -> bool {
         let Observation { at, state, .. } = *observation;
         let calls = observation.calls.as_ref();
-        let has_no_answers = self.harm.count_unanswered(observation);
+        let has_no_answers = self.incidents.count_unanswered(observation);
         // Such a report has no calls. It would only distort the rhythm of its client.
         if calls.is_some_and(|calls| calls.unanswered.is_some()) {
             return has_no_answers || self.table.due_at.is_none();
@@ -68,7 +68,7 @@ impl Circuit {
             .filter(|at| *at != ClusterTime::ZERO);
 
         let mut is_due = self.table.observe(observation, self.is_stopped(), tuning) || has_no_answers;
-        is_due |= self.harm.observe(observation, &self.table, machine, tuning);
+        is_due |= self.incidents.observe(observation, &self.table, machine, tuning);
         if let Some(calls) = calls
             && let Some(details) = &calls.adaptive
         {
@@ -80,8 +80,8 @@ impl Circuit {
             {
                 adaptive.count_service(service, calls, at);
             }
-            let has_run =
-                calls.summary.trailing_failures > 0 && self.table.run.length() >= tuning.witnesses as u64;
+            let has_run = calls.summary.trailing_failures > 0
+                && self.table.run.length() >= tuning.min_failing_clients as u64;
             is_due |= (has_sign || has_run) && state == StateName::Closed;
         }
         is_due
@@ -136,20 +136,21 @@ impl Circuit {
         }
         let mut evaluation = Evaluation::new(&self.table, replicated, tuning, now);
         evaluation.latency = self.adaptive.as_deref().map_or(0.0, Adaptive::latency);
-        evaluation.has_regular_successes = replicated.pages_for_harm && self.harm.has_regular_successes();
+        evaluation.has_regular_successes =
+            replicated.has_incidents_while_closed && self.incidents.has_regular_successes();
 
         if replicated.state != StateName::Closed {
             evaluation.resume_after_opening();
             evaluation.order_probes();
-        } else if replicated.pages_for_harm {
+        } else if replicated.has_incidents_while_closed {
             evaluation.evaluate_closed(self.adaptive.as_deref_mut(), machine);
-            self.harm.evaluate_closed(&mut evaluation, machine);
+            self.incidents.evaluate_closed(&mut evaluation, machine);
         } else {
             evaluation.evaluate_closed(self.adaptive.as_deref_mut(), machine);
             evaluation.evaluate_suspended_count();
         }
-        self.harm.evaluate_throttling(&mut evaluation, machine);
-        self.harm.evaluate_unanswered(&mut evaluation);
+        self.incidents.evaluate_throttling(&mut evaluation, machine);
+        self.incidents.evaluate_unanswered(&mut evaluation);
         let mut outcome = evaluation.finish();
 
         let effect = self
@@ -184,7 +185,7 @@ impl Circuit {
             + size_of_val(&self.paused_until)
             + size_of_val(&self.meter)
             + self.meter.as_deref().map_or(0, Meter::bytes)
-            + self.harm.bytes()
+            + self.incidents.bytes()
     }
 
     /// Whether [`Circuit::trim`] may free anything.

@@ -1,4 +1,5 @@
-//! Feeds the tables, and evaluates the circuits that are due.
+//! The entry point of this crate: [`Controller`] records each applied report in the table of its
+//! circuit, and evaluates the circuits that are due.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,7 +94,7 @@ impl Controller {
         }
         for id in self.with_news.clone() {
             self.change(id, |circuit, _| {
-                circuit.restore_harm(machine, id);
+                circuit.restore_incidents(machine, id);
                 Some(machine.time())
             });
         }
@@ -136,7 +137,7 @@ impl Controller {
         self.change(id, |circuit, tuning| {
             let replicated = machine.controlled(id)?;
             let memory = circuit
-                .harm
+                .incidents
                 .update_of(&machine.memory(id), &replicated, tuning, now);
             explained = memory.map(|memory| Explained {
                 decision: Decision {
@@ -211,7 +212,7 @@ impl Controller {
     /// It reads only the circuits with such an incident.
     pub fn silent_clients(&self, now: ClusterTime) -> Vec<(CircuitId, Vec<ClientId>)> {
         let silent = self.with_incident.iter().filter_map(|id| {
-            let clients = self.circuits.get(id)?.harm.silent_victims(now);
+            let clients = self.circuits.get(id)?.incidents.silent_victims(now);
             (!clients.is_empty()).then_some((*id, clients))
         });
         silent.collect()
@@ -220,7 +221,7 @@ impl Controller {
     /// These clients of a circuit are connected to no node, so its incident need not wait for them.
     pub fn forget(&mut self, id: CircuitId, sessions: &[u128]) {
         if let Some(circuit) = self.circuits.get_mut(&id) {
-            circuit.harm.forget(sessions);
+            circuit.incidents.forget(sessions);
         }
     }
 
@@ -271,8 +272,8 @@ impl Controller {
         }
         circuit.table.due_at = due_at;
         let lists = [
-            (&mut self.with_incident, circuit.harm.has_victims()),
-            (&mut self.with_news, circuit.harm.may_have_news()),
+            (&mut self.with_incident, circuit.incidents.has_victims()),
+            (&mut self.with_news, circuit.incidents.may_have_news()),
         ];
         for (list, belongs) in lists {
             match due_at.is_some() && belongs {

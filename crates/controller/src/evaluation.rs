@@ -1,4 +1,5 @@
-//! One evaluation of one circuit: its effects, and the questions that its rules share.
+//! One evaluation of the rules for one circuit. It collects the actions to propose, and has the
+//! checks that several rules share. The modules have the rules.
 
 mod opening;
 mod probes;
@@ -18,7 +19,7 @@ use crate::verdict::Verdict;
 use crate::{Reason, Tuning};
 
 /// An adaptive circuit waits this many times as long for the success of a client, because its stop
-/// ends the suspensions, and the sick clients then take the trickle.
+/// ends the suspensions, and the sick clients then take the probe traffic.
 const ADAPTIVE_WAIT_FACTOR: u64 = 2;
 /// The most failures in a row of a healthy client. One failure can be chance.
 const MAX_HEALTHY_FAILURES: u64 = 1;

@@ -1,5 +1,5 @@
-//! The controller makes the decisions about a fleet: who is sick, whether to open, who probes, and
-//! how many calls an adaptive circuit admits.
+//! The controller makes the decisions about a fleet: which clients to suspend, whether to open a
+//! circuit, who probes, and how many calls an adaptive circuit admits.
 //!
 //! It is a pure function of applied reports, the replicated state and the time. Every node feeds
 //! one, and the leader proposes the [decisions](brama_core::controller::decision) of its own. Its
@@ -55,7 +55,7 @@
 //! ```
 //!
 //! **An outage.** The fleet stops when a run of failures is too long for chance, and comes from
-//! more than a few clients. A *trickle* of calls then searches for the recovery. It begins with up
+//! more than a few clients. *probe traffic* then searches for the recovery. It begins with up
 //! to 20 calls a second, which can refute a wrong stop, and slows to one call in 2 s.
 //!
 //! **The check.** Whatever has begun a limit, it ends if it costs successes, if it has no recent
@@ -74,7 +74,7 @@
 //! | How long is the queue? | calls that have timed out stay in it, until a drain | `queue.rs` |
 //! | Are refusals a quota? | a block, a collapse, the load from before the limit | `refusals.rs` |
 //! | What do clients want? | one client's claims, fleets too large for slots | `demand.rs` |
-//! | Is the run an outage? | no healthy caller, witnesses, a deadline, suspensions | `stop.rs` |
+//! | Is the run an outage? | no healthy caller, many clients, a deadline, suspensions | `stop.rs` |
 //! | Can a success still come? | a blip, a timeout, a drain, a quota | `stop.rs` |
 //! | Do old successes hide it? | refusals against accepted calls | `refused_run.rs` |
 //! | How does the fleet return? | the cause of the stop, the capacity | `stop.rs`, `limit.rs` |
@@ -101,7 +101,7 @@
 //! | --- | --- |
 //! | run | the failures of a client, or of the fleet, since its last success |
 //! | stray failure | a failure of a client that also has successes |
-//! | witness | a client with a failure that counts for the current run of the fleet |
+//! | stop | the phase of an adaptive circuit that blocks all calls but the probe traffic |
 //! | formula | the computation that moves the rate of an adaptive limit |
 //! | slot | the room for one running call in a client's concurrency limit |
 //!
@@ -137,13 +137,10 @@
 //!    (`evaluation/probes.rs`).
 //! 7. **A suspension survives**, unless its client has failed only while nobody succeeded.
 //!
-//! # Harm without an opening
-//! It is an incident if suspensions reject most calls for a minute (`harm/lost_calls.rs`), if
-//! only wrong requests are left (`harm/wrong_requests.rs`), or if no call is answered
-//! (`harm/unanswered.rs`).
-//! The incident of a rate limit ends when nobody calls after its stated time
-//! (`harm/throttling.rs`). The leader [stores](brama_core::controller::memory) what these rules
-//! have measured, so a pause, a restart or a new leader changes no page.
+//! # Incidents of a closed circuit
+//! Some problems must page although the circuit stays closed, such as a revoked key
+//! (`incidents.rs`). The leader [stores](brama_core::controller::memory) what those rules have
+//! measured, so that a pause, a restart or a new leader changes no page.
 //!
 //! # Stalls
 //! A [stall](brama_core::types::stalls) of the cluster is no silence of a client. Right after it,
@@ -170,14 +167,14 @@ mod adaptive;
 mod goodput;
 
 // The incidents that no opening and no shedding begins or ends.
-mod harm;
+mod incidents;
 
 // One circuit, and all of them.
 mod circuit;
 mod controller;
 
 // What a full table of circuits gives up.
-pub mod room;
+pub mod eviction;
 
 pub use controller::Controller;
 pub use reason::{Explained, Reason, Rule};

@@ -61,13 +61,13 @@ rules! {
     Collapse = "collapse",
     /// Clients that state no times have slow calls: a limit begins.
     SlowCalls = "slow_calls",
-    /// No call succeeds: the fleet stops, except for a trickle.
+    /// No call succeeds: the fleet stops, except for probe traffic.
     NothingSucceeds = "nothing_succeeds",
-    /// A call of the trickle has an answer: the stop ends.
+    /// A call of the probe traffic has an answer: the stop ends.
     Recovery = "recovery",
     /// Other services than before yield under a limit.
     Divide = "divide",
-    /// A formula moves the rate of a limit or of a trickle.
+    /// A formula moves the rate of a limit or of probe traffic.
     Adjust = "adjust",
     /// The lease of an unchanged shedding is half over.
     Renew = "renew",

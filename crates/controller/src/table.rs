@@ -1,4 +1,5 @@
-//! The table of the clients of one circuit.
+//! The table of the clients of one circuit, with the recent successes and failures of each. The
+//! rules read it to tell a few broken clients from a broken dependency.
 
 pub(crate) mod client;
 mod eviction;
@@ -117,7 +118,7 @@ fn ended_run(client: &Client, calls: &ReportedCalls, at: ClusterTime) -> EndedRu
 
 impl Table {
     /// Counts an observation, and returns whether the circuit must be evaluated. `is_stopped`:
-    /// whether the circuit is adaptive, and admits only a trickle.
+    /// whether the circuit is adaptive, and admits only probe traffic.
     pub(crate) fn observe(&mut self, observation: &Observation, is_stopped: bool, tuning: &Tuning) -> bool {
         self.began_at.get_or_insert(observation.at);
         let has_changed =
@@ -235,7 +236,7 @@ impl Table {
         if summary.trailing_failures > 0 {
             let own = client.on_failures(calls, self.successes, self.stray_calls, at);
             if counted.failures > 0 {
-                own.witness_of = Some(self.successes);
+                own.failed_in_run = Some(self.successes);
             }
         }
         let failures = NewFailures {

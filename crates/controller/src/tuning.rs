@@ -1,4 +1,4 @@
-//! The numbers of the controller.
+//! The thresholds and timers of the controller, which tests can override.
 
 /// The seconds within which a client reports a sampled call.
 pub(crate) const REPORT_TIME: f64 = 0.25;
@@ -34,7 +34,7 @@ pub struct Tuning {
     /// jobs take less.
     pub steady_ms: u64,
     /// The number of clients that speak for a fleet. Fewer can share one broken host.
-    pub witnesses: usize,
+    pub min_failing_clients: usize,
     /// A run of `n` failures is significant if `usual_failure_rate^n <= chance`.
     pub chance: f64,
     /// The number of calls in the moving average of the usual failure rate: a few seconds of a
@@ -73,7 +73,7 @@ impl Default for Tuning {
             period_growth: 1.25,
             first_pause_ms: 500,
             steady_ms: 5000,
-            witnesses: 5,
+            min_failing_clients: 5,
             chance: 1e-6,
             usual_calls: 100.0,
             round_trip_ms: 50,

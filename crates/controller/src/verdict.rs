@@ -1,4 +1,5 @@
-//! The answer to a question that depends on the time.
+//! The result of a condition that depends on the time. If it is not met yet, the result can say
+//! when to check it again.
 
 use brama_core::ClusterTime;
 

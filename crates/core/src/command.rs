@@ -3,7 +3,7 @@
 //! They are written to the Raft log. [`crate::feature_level`] says how to change them.
 
 pub mod bulk;
-pub mod offer;
+pub mod eviction;
 pub mod query;
 pub mod reply;
 mod sampled;
@@ -16,7 +16,7 @@ pub use crate::types::caller::{Caller, ClientName};
 pub use crate::types::ids::{CircuitId, ClusterId, PermitId};
 
 use self::bulk::{Bulk, BulkAction};
-use self::offer::Offer;
+use self::eviction::EvictionCandidates;
 use crate::access::{Credential, Rights};
 use crate::controller::decision::Decision;
 use crate::feature_level::FeatureLevel;
@@ -156,8 +156,9 @@ pub enum Command {
         /// The time of the last entry before the stall.
         since: ClusterTime,
     },
-    /// The leader names the circuits that a full table gives up. It replaces the last offer.
-    Offer(Box<Offer>),
+    /// The leader names the circuits that a full table gives up. It replaces the last list of
+    /// candidates.
+    SetEvictionCandidates(Box<EvictionCandidates>),
 }
 
 impl Command {
@@ -170,7 +171,7 @@ impl Command {
                 levels.fold(FeatureLevel::NINTH, FeatureLevel::max)
             }
             Self::Resume { .. } => FeatureLevel::TWELFTH,
-            Self::Offer(_) => FeatureLevel::FOURTEENTH,
+            Self::SetEvictionCandidates(_) => FeatureLevel::FOURTEENTH,
             Self::Bulk(bulk) if bulk.selector.has_condition_or_idle_time() => bulk.selector.needs(),
             Self::Configure(configure) if configure.manual_only => FeatureLevel::NINTH,
             Self::Bulk(bulk) if bulk.manual_only => FeatureLevel::NINTH,
@@ -277,7 +278,7 @@ impl Command {
             | Self::Fire { .. }
             | Self::Decide { .. }
             | Self::Resume { .. }
-            | Self::Offer(_)
+            | Self::SetEvictionCandidates(_)
             | Self::RaiseFeatureLevel { .. } => None,
         }
     }

@@ -161,7 +161,7 @@ impl FeatureLevel {
     ///   successes.
     /// - A bulk command for some identifiers skips the others of each scope, so it has fewer steps.
     /// - The cluster knows which service has registered a circuit. A full table gives up the
-    ///   circuits that the leader has [offered](crate::command::offer::Offer).
+    ///   circuits that the leader has [chosen](crate::command::eviction::EvictionCandidates).
     /// - An incident that began with a limit names an outage once its shedding does.
     /// - The first failure of a closed circuit drops a reason from before the closing.
     /// - A limit can be [divided](crate::status::division), and the option `background_services`.
@@ -173,7 +173,7 @@ impl FeatureLevel {
     /// - Clients report their [unanswered calls](crate::report::Unanswered). The status has the
     ///   fleet's, and they can be an incident.
     /// - A circuit without a declared policy takes the first one that a service declares.
-    /// - A full table can give up an offered circuit that is failing, which ends its incident.
+    /// - A full table can give up an eviction candidate that is failing, which ends its incident.
     /// - A change of a policy can have a reason.
     pub const FIFTEENTH: Self = Self(15);
     /// The newest level that this program supports.
@@ -319,7 +319,7 @@ features! {
     /// The leader records the stalls of the cluster.
     records_stalls: TWELFTH,
     /// Lost calls and wrong requests begin incidents. Silence and removals end them as such.
-    pages_for_harm: TWELFTH,
+    has_incidents_while_closed: TWELFTH,
     /// An adaptive circuit counts its wrong requests.
     counts_wrong_requests: TWELFTH,
     /// The controller stores what begins and ends pages.
@@ -347,8 +347,8 @@ features! {
     follows_by_default: FOURTEENTH,
     /// Reports say which successes were responses with a 4xx.
     counts_client_errors: FOURTEENTH,
-    /// Circuits have services, and the leader can offer circuits to a full table.
-    offers_circuits: FOURTEENTH,
+    /// Circuits have services, and the leader can choose those that a full table evicts.
+    evicts_circuits: FOURTEENTH,
     /// A limit or a stop that turns out to be an outage becomes one for its incident too.
     names_later_outages: FOURTEENTH,
     /// The reason of a closing, or of an earlier outage, does not explain later failures.
@@ -363,8 +363,8 @@ features! {
     counts_unanswered_calls: FIFTEENTH,
     /// A circuit without a declared policy takes the first one, also if other services call it.
     takes_first_policy: FIFTEENTH,
-    /// An offer can name circuits that are open or have an incident.
-    offers_failing_circuits: FIFTEENTH,
+    /// A list of candidates can name circuits that are open or have an incident.
+    evicts_failing_circuits: FIFTEENTH,
 }
 
 impl Default for FeatureLevel {

@@ -97,8 +97,9 @@ pub const SESSION_IDLE_MS: u64 = 10 * 60 * 1000;
 /// Timers in one `Fire` command, and circuits that one timer may change. So no log entry delays the
 /// following ones for long.
 pub const MAX_FIRE: usize = 500;
-/// The circuits of one [`Offer`](crate::command::offer::Offer), and its services.
-pub const MAX_OFFERED: usize = 4000;
+/// The circuits of one [`EvictionCandidates`](crate::command::eviction::EvictionCandidates), and
+/// its services.
+pub const MAX_EVICTION_CANDIDATES: usize = 4000;
 /// The longest time for which one decision lets a circuit shed calls, in milliseconds.
 pub const MAX_LEASE_MS: u64 = 5 * 60 * 1000;
 /// The longest call, and the longest time limit, that the option `adaptive` knows, in milliseconds.

@@ -3,9 +3,9 @@
 mod cluster_change;
 pub(crate) mod grpc;
 pub(crate) mod http;
+mod probe_traffic;
 mod problems;
 mod similar_names;
-mod trickle;
 mod warnings;
 
 use std::sync::{Arc, OnceLock};
@@ -56,7 +56,7 @@ pub struct Api {
     /// Set once this node is a member of its cluster, or creates a cluster itself.
     joined: Arc<OnceLock<()>>,
     similar_names: SimilarNames,
-    due_calls: Arc<trickle::DueCalls>,
+    due_calls: Arc<probe_traffic::DueCalls>,
     subscribers: SubscriberLimit,
     notifier: EventNotifier,
     fleet: Arc<Fleet>,

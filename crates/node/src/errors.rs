@@ -1,5 +1,5 @@
-//! The errors of a node as gRPC statuses. Those that the fake cluster of the client sends too are in
-//! [`brama_proto::status`], and [`brama_server::problem`] turns a status into an HTTP response.
+//! The errors of a node as gRPC statuses. Those that the fake cluster of the client sends too are
+//! in [`brama_proto::status`], and [`brama_server::problem`] turns a status into an HTTP response.
 
 use tonic::{Code, Status};
 

@@ -340,8 +340,8 @@ impl Node {
         node.spawn_monitor("rollouts", rollouts.follow());
         node.spawn_monitor("controller's memory", remember);
         node.spawn_monitor("departures", departures.follow());
-        node.spawn_monitor("offers", room::offer_circuits(replica.clone()));
-        node.spawn_monitor("full table", room::warn_of_full_table(replica.clone()));
+        node.spawn_monitor("eviction", eviction::renew_candidates(replica.clone()));
+        node.spawn_monitor("full table", eviction::warn_of_full_table(replica.clone()));
         node.spawn_monitor("changed CA", security.clone().follow_changed_ca(replica.clone()));
         node.spawn_monitor("certificates", security.follow_files(node.stop_monitors.clone()));
         node.spawn_monitor("history repair", history.run(node.stop_monitors.clone()));

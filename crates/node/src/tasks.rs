@@ -7,7 +7,7 @@
 pub(crate) mod backups;
 pub mod controller;
 pub(crate) mod departures;
+pub(crate) mod eviction;
 pub(crate) mod rollouts;
-pub(crate) mod room;
 pub mod timers;
 pub(crate) mod webhooks;

@@ -24,12 +24,12 @@ use http::{HeaderMap, Response, StatusCode};
 use tokio::time::{Instant, timeout};
 
 use crate::error_log::ErrorLog;
-use crate::habits::{Habits, Stream};
 use crate::limits::{CallSlot, MAX_ERROR_BYTES, URGENT_OUTCOME};
 use crate::message::{error_codes, responses};
 use crate::metrics::{Metrics, TOO_MANY_CALLS};
 use crate::problem::{Kind, Problem};
 use crate::redirects::Redirects;
+use crate::stream_pauses::{Stream, StreamPauses};
 
 /// The wait for the answer to a registration. The client then repeats it in the background.
 const REGISTER_TIMEOUT: Duration = Duration::from_millis(500);
@@ -38,7 +38,7 @@ const REGISTER_TIMEOUT: Duration = Duration::from_millis(500);
 pub(crate) struct Guard {
     pub(crate) circuit: Circuit,
     timeout: Duration,
-    habits: Habits,
+    stream_pauses: StreamPauses,
     redirects: Arc<Redirects>,
     metrics: Arc<Metrics>,
     log: ErrorLog,
@@ -84,7 +84,7 @@ impl Guard {
         Self {
             circuit,
             timeout,
-            habits: Habits::default(),
+            stream_pauses: StreamPauses::default(),
             redirects: Arc::default(),
             metrics,
             log: ErrorLog::default(),
@@ -195,12 +195,12 @@ impl Call {
             );
         }
         // Such a stream waits for its next event, and not in a queue.
-        let has_rhythm = self.has_rhythm(now);
-        if has_rhythm {
+        let are_normal = self.are_normal(now);
+        if are_normal {
             self.stop_timing();
         }
         if self.permit.as_ref().is_some_and(OwnedPermit::is_probe) {
-            self.proves_at = Some(if has_rhythm { now } else { now + URGENT_OUTCOME });
+            self.proves_at = Some(if are_normal { now } else { now + URGENT_OUTCOME });
         }
     }
 
@@ -232,9 +232,9 @@ impl Call {
     pub(crate) fn on_pause(&mut self, since: Instant, is_unattended: bool, now: Instant) {
         self.paused_since = Some(since);
         if let Some(stream) = self.stream.filter(|_| self.has_outlasted_pause) {
-            self.guard.habits.on_rhythm(stream, now);
+            self.guard.stream_pauses.on_normal_pause(stream, now);
         }
-        if is_unattended && !self.has_rhythm(now) {
+        if is_unattended && !self.are_normal(now) {
             let sentence = format!("the upstream's response has paused for {:?}", self.guard.timeout);
             self.note(&Kind::UpstreamTimeout.because(sentence));
             self.report();
@@ -246,7 +246,7 @@ impl Call {
     pub(crate) fn on_leave(&mut self, has_paused: bool, now: Instant) {
         match self.known {
             // If no reader stays for the first event, nothing else could end a stop.
-            _ if has_paused && self.has_rhythm(now) => self.on_answer(),
+            _ if has_paused && self.are_normal(now) => self.on_answer(),
             Known::Nothing => self.known = Known::Cancelled,
             Known::Success if has_paused => self.known = Known::Cancelled,
             _ => {}
@@ -303,9 +303,9 @@ impl Call {
         }
     }
 
-    fn has_rhythm(&self, now: Instant) -> bool {
+    fn are_normal(&self, now: Instant) -> bool {
         self.stream
-            .is_some_and(|stream| self.guard.habits.has_rhythm(stream, now))
+            .is_some_and(|stream| self.guard.stream_pauses.are_normal(stream, now))
     }
 
     fn stop_timing(&mut self) {

@@ -26,8 +26,8 @@ mod metrics;
 mod settings;
 
 mod error_log;
-mod habits;
 mod redirects;
+mod stream_pauses;
 
 mod guard;
 mod upstream;

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use brama_core::command::offer::Offer;
+use brama_core::command::eviction::EvictionCandidates;
 use brama_core::command::reply::Reply;
 use brama_core::command::{ClusterId, Due};
 use brama_core::controller::decision::Decision;
@@ -264,9 +264,13 @@ impl Replica {
     /// [`Replica::expire_timers`].
     ///
     /// # Errors
-    /// [`ProposeError`]. The offer may be applied or not.
-    pub async fn offer(&self, term: u64, offer: Offer) -> Result<(), ProposeError> {
-        let command = Command::Offer(Box::new(offer));
+    /// [`ProposeError`]. The list of candidates may be applied or not.
+    pub async fn set_eviction_candidates(
+        &self,
+        term: u64,
+        candidates: EvictionCandidates,
+    ) -> Result<(), ProposeError> {
+        let command = Command::SetEvictionCandidates(Box::new(candidates));
         self.parts.proposer.propose_as_leader(term, command).await
     }
 

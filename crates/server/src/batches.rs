@@ -1,5 +1,5 @@
-//! A stream of reports continues after a batch that is refused before it is decoded, and each batch
-//! counts in the [budget](super::budget) until it has its response.
+//! Splits a stream of reports into batches. The stream continues after a batch that was refused
+//! before decoding, and each batch counts in the [budget](crate::budget) until it has its response.
 //!
 //! tonic ends a stream at its first error, and keeps a buffer for its largest message. So it gets
 //! an empty message in place of a refused or large batch, which reaches the service through
@@ -37,6 +37,7 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(5);
 pub struct Batch {
     /// The number in its session; 0 without one.
     pub sequence: u64,
+    /// The decoded batch, or the reason why it was refused.
     pub request: Result<v1::ReportRequest, Status>,
 }
 
@@ -175,6 +176,7 @@ pub struct Batches {
 }
 
 impl Batches {
+    /// Reads the batches of a call of `ReportStream`.
     pub fn new(mut request: tonic::Request<Streaming<v1::ReportRequest>>) -> Self {
         Self {
             intake: request.extensions_mut().remove(),

@@ -1,4 +1,4 @@
-//! The memory that the requests on the port for clients share.
+//! The memory budget that all requests on the client port share.
 //!
 //! ```text
 //! a request arrives   ->   is decoded and processed   ->   a read has a large response

@@ -1,4 +1,4 @@
-//! Makes room on a full node: the connection that has been idle for longest is closed.
+//! Closes the connection that has been idle for longest when a new one arrives at a full node.
 //!
 //! A connection with a request, a stream or an unwritten response is never chosen. The chosen one
 //! [closes gracefully](super::graceful), because its client can still be reading a response.

@@ -1,4 +1,5 @@
-//! The client port of a node: accepts connections, and passes gRPC and HTTP requests to [`Services`].
+//! The client port of a node: accepts connections, and passes gRPC and HTTP requests to
+//! [`Services`].
 //!
 //! This crate protects a node from its clients. It limits connections, memory and concurrent calls,
 //! and ends streams that nobody reads. It knows the paths of the API, but nothing about circuits or

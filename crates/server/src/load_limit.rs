@@ -1,4 +1,4 @@
-//! Refuses calls before all calls become slow.
+//! Load shedding: refuses some calls when the node is overloaded, before all of them become slow.
 //!
 //! If a node gets more reports than it can process, they wait, and soon each one waits so long that
 //! its caller has given up. So only as many run at the same time as the node processes in a short
@@ -40,7 +40,7 @@ const SLOW_INTERVALS: usize = 3;
 
 /// Limits how many calls of a method run at the same time.
 #[derive(Debug)]
-pub struct LoadLimit {
+pub(crate) struct LoadLimit {
     calls: AtomicU64,
     running: AtomicU64,
     /// The fields of [`Processed`].
@@ -62,7 +62,7 @@ struct Processed {
 
 impl LoadLimit {
     /// `None`: the calls of this method are not limited.
-    pub fn of(path: &str) -> Option<Self> {
+    pub(crate) fn of(path: &str) -> Option<Self> {
         LIMITED.contains(&path).then(|| Self {
             calls: AtomicU64::new(MAX as u64),
             running: AtomicU64::new(0),

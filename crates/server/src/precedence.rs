@@ -1,4 +1,5 @@
-//! Lets a busy node serve its clients before it takes on more.
+//! Delays accepting new connections while the node is busy, so that its current clients are served
+//! first.
 //!
 //! A new client costs about as much as ten views. So after the loss of a node, a stop reaches the
 //! most clients in the least time if reports and views go first. A few new connections cost little,

@@ -1,4 +1,5 @@
-//! The body of a request. A client that never completes it must not occupy the node for ever.
+//! A request body with a timeout, so that a client that never completes it cannot occupy the node
+//! forever.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

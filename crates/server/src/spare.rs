@@ -1,4 +1,5 @@
-//! Keeps a full node reachable for health checks, metrics and operators.
+//! Spare connections beyond the limit, which keep a full node reachable for health checks, metrics
+//! and operators.
 //!
 //! Only its first request shows whose a connection is. So a few connections beyond the limit may
 //! stay for a moment. Other callers get the cause as an error, and use another node.

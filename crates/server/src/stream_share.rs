@@ -1,4 +1,5 @@
-//! Keeps streams from taking the connections that reports need.
+//! Limits the share of connections that long-lived streams can take, so that some are left for
+//! reports.
 //!
 //! A connection with a stream is never idle, so it keeps its slot for good. With HTTP/1.1 it can
 //! carry nothing else, so a client with a stream of views reports on another one. If streams took

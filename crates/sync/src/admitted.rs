@@ -6,7 +6,7 @@
 //! sent. After each decision, it reads another `Admitted` from the replicated state, and sends
 //! views if the two differ.
 //!
-//! A stop lets only a *trickle* of calls pass, which looks for the recovery. An *exempt* client
+//! A stop lets only *probe traffic* pass, which looks for the recovery. An *exempt* client
 //! ignores the stop. The cluster exempts a few healthy clients that call rarely, because their
 //! successes can show that the stop is wrong.
 
@@ -19,7 +19,7 @@ use brama_proto::v1;
 
 use crate::LocalState;
 
-/// The trickle of a stop is *thin* if its share is at most this high.
+/// The probe traffic of a stop is *thin* if its share is at most this high.
 const THIN: f64 = 0.02;
 
 /// How many calls the clients of a circuit may admit.
@@ -74,13 +74,13 @@ impl Admitted {
         }
     }
 
-    /// Whether the change from `earlier` to `self` only makes a thin trickle a little thinner. Both
-    /// must be stops, and the share must not rise, or fall by more than half. An example is a
+    /// Whether the change from `earlier` to `self` only makes thin probe traffic a little thinner.
+    /// Both must be stops, and the share must not rise, or fall by more than half. An example is a
     /// change from 0.01 to 0.007.
     ///
     /// The node need not send such a change at once: a client that learns of it late makes hardly
     /// any extra call.
-    pub(crate) fn only_thins_trickle(&self, earlier: &Self) -> bool {
+    pub(crate) fn only_reduces_probe_traffic(&self, earlier: &Self) -> bool {
         let share = |admitted: &Self| admitted.limit.map_or(admitted.share, |limit| limit.share);
         self.is_stopped
             && earlier.is_stopped

@@ -67,7 +67,7 @@ impl ClientId {
 
 /// The numbers of streams and clients, from which the node computes the pace.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Crowd {
+pub(crate) struct ClientCounts {
     /// The number of streams, including streams without circuits.
     pub(crate) streams: usize,
     /// The number of circuits of all streams together.
@@ -100,8 +100,8 @@ struct Arrival {
 
 impl Clients {
     /// The numbers of clients, together with the given numbers of streams and of their circuits.
-    pub(crate) fn crowd(&self, streams: usize, watched: usize) -> Crowd {
-        Crowd {
+    pub(crate) fn counts(&self, streams: usize, watched: usize) -> ClientCounts {
+        ClientCounts {
             streams,
             watched,
             watching: self.watching.len(),

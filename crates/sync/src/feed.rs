@@ -53,10 +53,10 @@ pub(crate) struct Feed {
     pub(crate) has_call_window: bool,
     /// Whether the circuit is adaptive, as of the last view.
     pub(crate) is_adaptive: bool,
-    /// Whether the circuit can become calm, judging by its policy and by the number of its clients,
-    /// as of the last view.
-    pub(crate) can_be_calm: bool,
-    /// The circuit cannot become calm before this time.
+    /// Whether the circuit can have reduced sampling, judging by its policy and by the number of
+    /// its clients, as of the last view.
+    pub(crate) can_reduce_sampling: bool,
+    /// The circuit cannot have reduced sampling before this time.
     pub(crate) samples_until: Option<Instant>,
     /// How long the calls take. Only measured for an adaptive circuit.
     pub(crate) latency: Latency,
@@ -121,7 +121,7 @@ impl Feed {
         told: &Admitted,
         admitted: &Admitted,
     ) {
-        let can_wait = self.streams.len() > CHEAP_STREAMS && admitted.only_thins_trickle(told);
+        let can_wait = self.streams.len() > CHEAP_STREAMS && admitted.only_reduces_probe_traffic(told);
         self.mark_each(streams, |_, watcher| {
             let stays = || told.exempts(&watcher.sessions) == admitted.exempts(&watcher.sessions);
             Some(match can_wait && stays() {

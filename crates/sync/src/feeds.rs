@@ -30,10 +30,10 @@ use brama_proto::v1;
 use brama_proto::view::{RAISE_SHARE_AFTER_MS, calls_per_pick};
 
 use crate::admitted::Admitted;
-use crate::calm::{self, Calm};
-use crate::clients::{ClientId, Clients, Crowd};
+use crate::clients::{ClientCounts, ClientId, Clients};
 use crate::feed::{self, Feed, News};
 use crate::memory::{MemoryFull, MemoryLimit, Reservation};
+use crate::reduced_sampling::{self, ReducedSampling};
 use crate::shares::{Reported, Shares};
 use crate::view::{self, Context, Known, View, Wanted};
 use crate::watcher::{Deliver, Marks, Watched, Watcher};
@@ -83,7 +83,7 @@ pub(crate) struct Feeds {
     clients: Clients,
     /// The calls a second, the share and the syncing clients of each circuit.
     shares: Shares,
-    calm: Calm,
+    reduced: ReducedSampling,
     /// The memory that is reserved for `circuits`, and for the circuits of `streams`.
     memory: Reservation,
     /// The *waiting* circuits of large fleets. Such a circuit has met a rule for opening, and waits
@@ -116,7 +116,8 @@ pub(crate) struct Feeds {
     /// Whether this node is in contact with a majority of the cluster.
     has_quorum: bool,
     /// Whether new events have a failure, or change what a client must do. The node then [sends
-    /// on](crate::Group::hurry) the reports that it has delayed, because a decision may need them.
+    /// on](crate::Group::flush_early) the reports that it has delayed, because a decision may need
+    /// them.
     has_trouble: bool,
 }
 
@@ -144,7 +145,7 @@ impl Feeds {
             watched: 0,
             clients: Clients::default(),
             shares: Shares::new(),
-            calm: Calm::default(),
+            reduced: ReducedSampling::default(),
             memory: memory.nothing(),
             waiting: HashMap::new(),
             strained: HashMap::new(),
@@ -251,8 +252,8 @@ impl Feeds {
 
     /// The numbers of this node's clients and streams, from which it computes how often they may
     /// report.
-    pub(crate) fn crowd(&self) -> Crowd {
-        self.clients.crowd(self.streams.len(), self.watched)
+    pub(crate) fn counts(&self) -> ClientCounts {
+        self.clients.counts(self.streams.len(), self.watched)
     }
 
     /// The cap on all shares during a [flood](crate::shares).
@@ -265,14 +266,14 @@ impl Feeds {
         self.shares.spread
     }
 
-    /// Whether any circuit is calm and not adaptive.
-    pub(crate) fn has_calm(&self) -> bool {
-        self.calm.has_plain()
+    /// Whether any circuit has reduced sampling and is not adaptive.
+    pub(crate) fn has_reduced_sampling(&self) -> bool {
+        self.reduced.has_plain()
     }
 
-    /// Whether all circuits of a batch are calm.
-    pub(crate) fn is_calm(&self, batch: &ReportBatch) -> bool {
-        batch.items.iter().all(|item| self.calm.has(&item.name))
+    /// Whether all circuits of a batch have reduced sampling.
+    pub(crate) fn is_reduced(&self, batch: &ReportBatch) -> bool {
+        batch.items.iter().all(|item| self.reduced.has(&item.name))
     }
 
     /// Reads the events and observations since the last call, and marks the streams whose views
@@ -316,7 +317,7 @@ impl Feeds {
         });
         if has_new_policies || has_lost_events {
             self.epoch = self.epoch.wrapping_add(1);
-            (self.has_trouble, self.calm) = (true, Calm::default());
+            (self.has_trouble, self.reduced) = (true, ReducedSampling::default());
             self.forget_views();
             self.unrefreshed = self.streams.keys().copied().collect();
             // An event that the node has missed can be an opening, so then all streams wake at
@@ -343,13 +344,14 @@ impl Feeds {
                 || news.run > stray_failures
                 || admitted != told
                 || !news.suspended.is_empty();
-            // A failure or a new state ends a calm. Some streams learn that first and the others a
-            // moment later, unless all need a new view anyway. `calm.end` drops that delay.
+            // A failure or a new state restores full sampling. Some streams learn that first and
+            // the others a moment later, unless all need a new view anyway. `reduced.end` drops
+            // that delay.
             if news.has_trouble {
-                self.calm.on_trouble(&name, feed, &mut self.streams, now);
+                self.reduced.on_trouble(&name, feed, &mut self.streams, now);
             }
             if news.changes_view || admitted != told {
-                self.calm.end(&name);
+                self.reduced.end(&name);
                 match news.changes_view {
                     true => feed.mark(&mut self.streams, Deliver::Now),
                     // This wakes the streams, unless a stop only becomes slightly stricter.
@@ -434,17 +436,18 @@ impl Feeds {
 
     /// Whether [`Feeds::fast_tick`] has work.
     pub(crate) fn needs_fast_tick(&self) -> bool {
-        !self.waiting.is_empty() || !self.unrefreshed.is_empty() || self.calm.needs_fast_tick()
+        !self.waiting.is_empty() || !self.unrefreshed.is_empty() || self.reduced.needs_fast_tick()
     }
 
     /// Does the work that cannot wait for the next tick:
     ///
-    /// - It wakes the next streams after a change of all policies, or after the end of a calm.
+    /// - It wakes the next streams after a change of all policies, or after the end of reduced
+    ///   sampling.
     /// - It raises the share of each circuit that has been waiting for 100 ms, so that a success is
     ///   sampled sooner. It lowers that share again when the wait is over.
     pub(crate) fn fast_tick(&mut self, replica: &impl LocalState) {
         self.refresh(REFRESH_PAGE);
-        self.calm.fast_tick(&mut self.circuits, &mut self.streams);
+        self.reduced.fast_tick(&mut self.circuits, &mut self.streams);
         self.waiting.retain(|name, is_raised| {
             let Some(feed) = self.circuits.get_mut(name) else {
                 return false;
@@ -493,9 +496,10 @@ impl Feeds {
                 let context = Context {
                     sampling: self.shares.sampling(name),
                     is_large: feed.is_large,
-                    is_calm: self.calm.has(name),
-                    // While only some streams know that a calm has ended, they sample more.
-                    is_share_raised: self.waiting.get(&**name) == Some(&true) || self.calm.is_ending(name),
+                    is_reduced: self.reduced.has(name),
+                    // While only some streams know that reduced sampling has ended, they sample
+                    // more.
+                    is_share_raised: self.waiting.get(&**name) == Some(&true) || self.reduced.is_ending(name),
                     is_strained: self.strained.contains_key(&**name),
                     // The last event that has suspended clients. Only an older cluster needs it,
                     // whose state does not list them.
@@ -509,7 +513,7 @@ impl Feeds {
                 // Keep the view for reuse if the circuit has other streams.
                 let is_shared = feed.streams.len() > 1 && keep_view(&mut self.with_view, name);
                 (feed.view, feed.has_call_window) = (is_shared.then(|| view.clone()), view.has_call_window);
-                (feed.is_adaptive, feed.can_be_calm) = (view.is_adaptive, view.can_be_calm);
+                (feed.is_adaptive, feed.can_reduce_sampling) = (view.is_adaptive, view.can_reduce_sampling);
                 if view.admitted() != Admitted::ALL {
                     // An existing entry stays. If the circuit has changed since, `read_events`
                     // finds the difference, and marks all streams.
@@ -549,13 +553,14 @@ impl Feeds {
     /// Learns from a report how many calls its circuits get, and adapts their shares. `max_share`
     /// is the cap on all shares, which the client gets in the response to this report.
     ///
-    /// This method also counts the client, ends a calm at a failure, and corrects the items before
-    /// they enter the Raft log:
+    /// This method also counts the client, restores full sampling at a failure, and corrects the
+    /// items before they enter the Raft log:
     ///
     /// - An item of an adaptive circuit gets `calls_per_pick`, unless its client has stated that.
     ///   It says for how many calls each sample stands.
     /// - Two kinds of calls are removed from the samples: old calls of a client that has just lost
-    ///   its node, and failures that a client has sampled although the circuit was calm.
+    ///   its node, and failures that a client has sampled although the circuit had reduced
+    ///   sampling.
     pub(crate) fn count_calls(
         &mut self,
         replica: &impl LocalState,
@@ -575,15 +580,15 @@ impl Feeds {
         for item in &mut batch.items {
             let name = &item.name;
             let mut feed = self.circuits.get_mut(name);
-            // A failure or a rise of the latency ends the calm now, before Raft has stored the
-            // report. In an outage, more calls fail with each millisecond.
+            // A failure or a rise of the latency restores full sampling now, before Raft has stored
+            // the report. In an outage, more calls fail with each millisecond.
             if let Some(feed) = &mut feed
                 && ((feed.is_adaptive && feed.latency.count(item)) || item.summary.failures > 0)
             {
-                self.has_trouble |= feed.is_adaptive && self.calm.has(name);
-                self.calm.on_trouble(name, feed, &mut self.streams, now);
+                self.has_trouble |= feed.is_adaptive && self.reduced.has(name);
+                self.reduced.on_trouble(name, feed, &mut self.streams, now);
             }
-            let is_calm = self.calm.has(name);
+            let is_reduced = self.reduced.has(name);
             // Find the client's newest stream for this circuit, and what its last view has told it.
             // `samples` has the share, and the factor by which failures are sampled more often.
             let stream = feed.as_ref().and_then(|feed| {
@@ -591,8 +596,8 @@ impl Feeds {
                 ids.iter().rev().find_map(watched)
             });
             let known = stream.map(|(watcher, index)| watcher.circuits[*index].known);
-            let (samples, was_told_calm) =
-                known.map_or((None, false), |known| (known.samples(), known.is_calm));
+            let (samples, was_told_reduced) =
+                known.map_or((None, false), |known| (known.samples(), known.is_reduced));
             // The rest concerns only clients that sample: those of a large fleet or of an adaptive
             // circuit, and those without a stream.
             let samples_calls = feed.as_ref().is_some_and(|feed| feed.samples_calls());
@@ -642,12 +647,12 @@ impl Feeds {
                 calls: match of_stream {
                     _ if is_outdated => 0.0,
                     // Samples show too few calls now, so count all calls, rejected ones too.
-                    _ if is_calm || admitted.is_some_and(|admitted| admitted < 1.0) => {
+                    _ if is_reduced || admitted.is_some_and(|admitted| admitted < 1.0) => {
                         self.shares.wanted_calls(item, now)
                     }
-                    // The client has sampled nothing during the calm. So its item sums up a long
-                    // time, and says nothing about the current calls a second.
-                    _ if was_told_calm && admitted.is_none() => 0.0,
+                    // The client has sampled nothing during reduced sampling. So its item sums up a
+                    // long time, and says nothing about the current calls a second.
+                    _ if was_told_reduced && admitted.is_none() => 0.0,
                     // The share is known, so the calls follow from the samples. Otherwise the
                     // item's own count of calls is used, within a bound.
                     Some((_, factor)) => sampling::estimated_calls(item, share, factor),
@@ -661,10 +666,10 @@ impl Feeds {
             let totals = || replica.read(|machine| machine.health(name).map(CircuitHealth::totals));
             self.shares.count_spread(item, totals, now);
             // Wake the stream if its client samples over twice as much as it should, or does not
-            // know of the calm yet. One view costs less than the needless samples until the next
-            // heartbeat.
+            // know of reduced sampling yet. One view costs less than the needless samples until the
+            // next heartbeat.
             if let Some(((watcher, _), (share, _))) = stream.zip(samples)
-                && (2.0 * current_share(&self.shares) < share || (is_calm && !was_told_calm))
+                && (2.0 * current_share(&self.shares) < share || (is_reduced && !was_told_reduced))
             {
                 watcher.wake.wake_by_ref();
             }
@@ -678,10 +683,10 @@ impl Feeds {
             {
                 details.calls_per_pick = calls_per_pick(share);
             }
-            if was_told_calm && admitted.is_none() {
-                // A client can count quick failures in a row as samples. During a calm they must
-                // not count for the run, because the successes between them are unknown.
-                calm::unsample_burst(item);
+            if was_told_reduced && admitted.is_none() {
+                // A client can count quick failures in a row as samples. During reduced sampling
+                // they must not count for the run, because the successes between them are unknown.
+                reduced_sampling::unsample_burst(item);
             }
         }
         // The response tells the client `max_share`. Its streams also note the session of the
@@ -695,8 +700,8 @@ impl Feeds {
     }
 
     /// Does the periodic work. It adapts the shares to the calls a second, and begins and ends
-    /// calms. It checks whether suspensions and strains have ended, and drops the views that were
-    /// kept for reuse.
+    /// reduced sampling. It checks whether suspensions and strains have ended, and drops the views
+    /// that were kept for reuse.
     ///
     /// `keep` is how long a client without a stream still counts after its last report.
     /// `is_stalled` says that the cluster answers slowly or not at all. Clients then report fewer
@@ -735,18 +740,18 @@ impl Feeds {
             });
         }
         self.clients.expire(keep, now);
-        // `crowd().syncing` is the number of this node's clients without a stream.
-        for name in self.shares.tick(self.crowd().syncing, keep, is_stalled, now) {
+        // `counts().syncing` is the number of this node's clients without a stream.
+        for name in self.shares.tick(self.counts().syncing, keep, is_stalled, now) {
             if let Some(feed) = self.circuits.get_mut(&name) {
                 on_new_load(feed, &name, &self.shares, &mut self.streams);
             }
         }
-        self.calm
+        self.reduced
             .tick(&mut self.circuits, &mut self.streams, &self.shares, now);
-        // Only a circuit with enough calls gains anything from a calm.
+        // Only a circuit with enough calls gains anything from reduced sampling.
         for name in self.shares.in_use(now) {
             if let Some(feed) = self.circuits.get_mut(name) {
-                self.calm
+                self.reduced
                     .try_begin(name, feed, &mut self.streams, &self.shares, replica, now);
             }
         }
@@ -766,7 +771,7 @@ impl Feeds {
         Context {
             sampling,
             is_large: true,
-            is_calm: false,
+            is_reduced: false,
             is_share_raised: sampling.share < 1.0 && raises_share(replica, name) == Some(true),
             is_strained: self.strained.contains_key(name),
             suspicion: self.circuits.get(name).and_then(|feed| feed.suspicion.clone()),

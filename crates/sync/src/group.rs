@@ -13,12 +13,12 @@
 //! A *quiet* report comes from a large fleet in which nothing is failing, so no decision depends on
 //! it. Each quiet report restarts the delay of its group, up to 250 ms in all. This *extra time*
 //! does not delay an opening. A failure on this node is urgent, and takes the group along. After a
-//! failure on another node, [`Group::hurry`] ends the extra time.
+//! failure on another node, [`Group::flush_early`] ends the extra time.
 //!
 //! In a cluster of more than three nodes, a long delay is *aligned*: it ends at the same moment on
 //! all nodes, so that their groups share log entries. Each of these nodes has few samples, so no
-//! failure of its own may come to take the group along. [`Group::hurry`] therefore ends an aligned
-//! delay at once.
+//! failure of its own may come to take the group along. [`Group::flush_early`] therefore ends an
+//! aligned delay at once.
 
 use std::time::Duration;
 
@@ -112,7 +112,7 @@ pub struct Group<C> {
     bytes: usize,
     /// When the delay of the group ends without any extra time.
     due_at: Instant,
-    /// The limit for `proposes_at`, including the extra time. After [`Group::hurry`], this is
+    /// The limit for `proposes_at`, including the extra time. After [`Group::flush_early`], this is
     /// `due_at` or earlier.
     latest_at: Instant,
     /// When the group is proposed if nothing else happens.
@@ -156,7 +156,7 @@ impl<C> Group<C> {
         self.proposes_at = self.latest_at.min(now + report.delay);
         self.reports.push(queued);
         if self.reports.len() >= MAX_QUIET_REPORTS && !is_aligned {
-            self.hurry();
+            self.flush_early();
         }
     }
 
@@ -173,7 +173,7 @@ impl<C> Group<C> {
 
     /// Ends the extra time of quiet reports. The group is then proposed when the delay of its first
     /// report is over, or at once if it has an aligned one.
-    pub fn hurry(&mut self) {
+    pub fn flush_early(&mut self) {
         self.latest_at = self.latest_at.min(self.due_at);
         self.proposes_at = self.proposes_at.min(self.latest_at);
     }

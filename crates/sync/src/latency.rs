@@ -1,9 +1,9 @@
 //! Notices when the calls of an adaptive circuit become slower.
 //!
-//! The clients of a [calm](crate::calm) adaptive circuit send only a quarter of the usual samples.
-//! But an overload begins with slower calls, and not with failures. The cluster limits calls when
-//! they take about half of their timeout, and it needs all samples by then. So a rise of the
-//! latency ends the calm.
+//! With [reduced sampling](crate::reduced_sampling), the clients of such a circuit send only a
+//! quarter of the usual samples. But an overload begins with slower calls, and not with failures.
+//! The cluster limits calls when they take about half of their timeout, and it needs all samples by
+//! then. So a rise of the latency restores full sampling.
 //!
 //! Each report states how long its client's last success took. This module keeps two averages of
 //! these times: the *recent* latency over about 5 reports, and the *usual* latency over about

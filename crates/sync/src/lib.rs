@@ -18,7 +18,7 @@
 //! | *urgent* and *quiet* reports, and how long they wait | `group` |
 //! | the *share* of the calls that are sampled, and a *flood* of samples | `sampling`, `shares` |
 //! | the *spread* of one budget over more than three nodes | `spread` |
-//! | a *calm* circuit, which needs few samples or none | `calm` |
+//! | *reduced* sampling, while nothing fails | `reduced_sampling` |
 //! | a *strained* window of calls | `call_window` |
 //!
 //! A parameter `replica` is this node's copy of the replicated state, and not a process of a
@@ -36,12 +36,11 @@
 //!    view to those clients that need one.
 //!
 //! The data of this crate is not replicated: each node sets the pace of its own clients. Start with
-//! [`FleetLogic`]. The messages are specified in docs/internals/protocol.md.
+//! [`FleetLogic`], which [`Fleet`] runs on a node. docs/internals/protocol.md has the messages.
 
 mod admitted;
 mod call_rate;
 mod call_window;
-mod calm;
 mod clients;
 mod feed;
 mod feeds;
@@ -50,6 +49,7 @@ mod latency;
 mod logic;
 mod memory;
 mod pace;
+mod reduced_sampling;
 mod sampling;
 mod service;
 mod shares;
@@ -75,8 +75,8 @@ const SMALL_FLEET: usize = 8;
 /// sends each new view at once, even if the change is not urgent.
 const CHEAP_STREAMS: usize = 64;
 /// From this many streams of a circuit on, a node reduces its messages in two ways. It changes the
-/// share less often, so it sends fewer views. And it lets an adaptive circuit become calm, so it
-/// gets fewer samples.
+/// share less often, so it sends fewer views. And it lets an adaptive circuit have reduced
+/// sampling, so it gets fewer samples.
 ///
 /// Fewer samples are safe with so many clients. Together they still send about 25 reports with sums
 /// a second, which is one in 40 ms. So the node soon notices if calls become slower.

@@ -55,15 +55,15 @@ pub struct FleetLogic<S> {
     pub(crate) memory: MemoryLimit,
     pub(crate) started_at: Instant,
     /// Wakes the queue of delayed reports.
-    hurry: Waker,
+    flush_early: Waker,
 }
 
 impl<S: LocalState> FleetLogic<S> {
     /// Creates the logic of a node, which has no quorum at first. `replica` is the node's copy of
-    /// the replicated state. `max_watch_bytes` limits the memory of all streams together. `hurry`
-    /// is woken when a failure or another change means that the delayed reports should go soon. The
-    /// node must then call [`Group::hurry`](crate::Group::hurry).
-    pub fn new(replica: S, max_watch_bytes: u64, hurry: Waker, now: Instant) -> Self {
+    /// the replicated state. `max_watch_bytes` limits the memory of all streams together.
+    /// `flush_early` is woken when a failure or another change means that the delayed reports
+    /// should go soon. The node must then call [`Group::flush_early`](crate::Group::flush_early).
+    pub fn new(replica: S, max_watch_bytes: u64, flush_early: Waker, now: Instant) -> Self {
         let memory = MemoryLimit::new(max_watch_bytes);
         Self {
             replica,
@@ -71,7 +71,7 @@ impl<S: LocalState> FleetLogic<S> {
             pace: Mutex::new(Pace::new(now)),
             memory,
             started_at: now,
-            hurry,
+            flush_early,
         }
     }
 
@@ -112,18 +112,19 @@ impl<S: LocalState> FleetLogic<S> {
     }
 
     /// Runs `change` on the feeds, and then gives the pace the new number of clients. If the feeds
-    /// have seen a failure or a changed view, this method also wakes `hurry`.
+    /// have seen a failure or a changed view, this method also wakes `flush_early`.
     pub(crate) fn change_feeds<T>(&self, change: impl FnOnce(&mut Feeds) -> T) -> T {
         let mut feeds = self.feeds.lock();
         let result = change(&mut feeds);
         if feeds.take_trouble() {
-            self.hurry.wake_by_ref();
+            self.flush_early.wake_by_ref();
         }
         let mut pace = self.pace.lock();
-        // `crowd` has the numbers of clients and streams. `flood_share` is the cap on all shares
-        // while too many samples arrive. The clients of calm circuits can report less often.
-        (pace.crowd, pace.flood_share) = (feeds.crowd(), feeds.flood_share());
-        (pace.has_calm, pace.spread) = (feeds.has_calm(), feeds.spread());
+        // `counts` has the numbers of clients and streams. `flood_share` is the cap on all shares
+        // while too many samples arrive. The clients of circuits with reduced sampling can report
+        // less often.
+        (pace.counts, pace.flood_share) = (feeds.counts(), feeds.flood_share());
+        (pace.has_reduced_sampling, pace.spread) = (feeds.has_reduced_sampling(), feeds.spread());
         result
     }
 
@@ -137,12 +138,12 @@ impl<S: LocalState> FleetLogic<S> {
         now: Instant,
     ) -> Report {
         let max_share = self.pace(now).max_share;
-        // A batch is *quiet* if no decision depends on it, and *calm* if its circuits have also had
-        // no failure for a while. Such batches can wait for longer.
-        let (is_quiet, is_calm) = self.change_feeds(|feeds| {
+        // A batch is *quiet* if no decision depends on it, and *reduced* if its circuits have also
+        // had no failure for a while. Such batches can wait for longer.
+        let (is_quiet, is_reduced) = self.change_feeds(|feeds| {
             feeds.count_calls(&self.replica, instance, &mut batch, max_share, now);
             let is_quiet = options.can_wait && feeds.is_quiet(instance, &batch);
-            (is_quiet, is_quiet && feeds.is_calm(&batch))
+            (is_quiet, is_quiet && feeds.is_reduced(&batch))
         });
         // After 20 failures in a row, the failures that were not sampled count for that series too.
         // From feature level 8 on, the state machine adds them. Below it, the node must.
@@ -153,7 +154,7 @@ impl<S: LocalState> FleetLogic<S> {
         // An overloaded node refuses the reports with the lowest priority first.
         let priority = Priority::of(&batch, options.can_wait);
         let delay = if options.can_wait {
-            self.pace.lock().count_report(&batch, is_quiet, is_calm, now)
+            self.pace.lock().count_report(&batch, is_quiet, is_reduced, now)
         } else {
             Duration::ZERO
         };
@@ -254,7 +255,7 @@ impl<S: LocalState> FleetLogic<S> {
 
     /// The number of streams.
     pub fn streams(&self) -> usize {
-        self.pace.lock().crowd.streams
+        self.pace.lock().counts.streams
     }
 
     /// Counts memory that a stream needs besides its circuits, until the result is dropped.

@@ -22,7 +22,7 @@ use brama_core::command::ReportBatch;
 use brama_proto::v1;
 
 use crate::SMALL_FLEET;
-use crate::clients::Crowd;
+use crate::clients::ClientCounts;
 use crate::group::MAX_QUIET_DELAY;
 use crate::sampling::{self, BUSY_SAMPLES, QUIET_SAMPLES, Rate};
 
@@ -40,9 +40,10 @@ const REGULAR_REPORTS: Budget = Budget {
     per_second: 25,
     max_ms: 20_000,
 };
-/// The budget for the regular reports of clients with a stream, while the node has calm circuits.
-/// It can be lower, because the clients of a calm circuit report each failure at once anyway.
-const CALM_REPORTS: Budget = Budget {
+/// The budget for the regular reports of clients with a stream, while the node has circuits with
+/// reduced sampling. It can be lower, because the clients of a circuit with reduced sampling report
+/// each failure at once anyway.
+const REDUCED_REPORTS: Budget = Budget {
     per_second: 12,
     ..REGULAR_REPORTS
 };
@@ -107,11 +108,11 @@ const FLOOD_TIME: Duration = Duration::from_secs(4);
 pub(crate) struct Pace {
     /// The numbers of clients with a stream (`watching`) and without one (`syncing`), of `streams`,
     /// and of the circuits of all streams together (`watched`).
-    pub(crate) crowd: Crowd,
+    pub(crate) counts: ClientCounts,
     /// The `max_share` during a flood of samples.
     pub(crate) flood_share: f64,
-    /// Whether any circuit is [calm](crate::calm) and not adaptive.
-    pub(crate) has_calm: bool,
+    /// Whether any circuit has [reduced sampling](crate::reduced_sampling) and is not adaptive.
+    pub(crate) has_reduced_sampling: bool,
     /// The [spread of the cluster](crate::spread::of_cluster).
     pub(crate) spread: f64,
     /// How many reports a second arrive that the node may delay, as a moving average.
@@ -128,9 +129,9 @@ impl Pace {
     pub(crate) fn new(now: Instant) -> Self {
         let rate = Rate::new(Duration::from_millis(200), now);
         Self {
-            crowd: Crowd::default(),
+            counts: ClientCounts::default(),
             flood_share: 1.0,
-            has_calm: false,
+            has_reduced_sampling: false,
             spread: 1.0,
             reports: rate,
             samples: rate,
@@ -140,12 +141,13 @@ impl Pace {
     }
 
     /// Counts a report that the node may delay, and returns its delay. `is_quiet` says that the
-    /// report is quiet. `is_calm` says that it is quiet, and that all its circuits are calm.
+    /// report is quiet. `is_reduced` says that it is quiet, and that all its circuits have reduced
+    /// sampling.
     pub(crate) fn count_report(
         &mut self,
         batch: &ReportBatch,
         is_quiet: bool,
-        is_calm: bool,
+        is_reduced: bool,
         now: Instant,
     ) -> Duration {
         self.reports.add(1.0, now);
@@ -157,7 +159,7 @@ impl Pace {
                 self.flood_until = now + FLOOD_TIME;
             }
         }
-        if is_calm || (is_quiet && self.has_calm && !has_samples) {
+        if is_reduced || (is_quiet && self.has_reduced_sampling && !has_samples) {
             // These reports are so rare that the formula below would give them no delay. Each would
             // then need a log entry of its own.
             return MAX_QUIET_DELAY;
@@ -200,10 +202,10 @@ impl Pace {
     pub(crate) fn of_stream(&self, heartbeat_ms: u32, now: Instant) -> v1::Pace {
         let mut pace = self.message(now);
         pace.heartbeat_ms = pace.heartbeat_ms.max(heartbeat_ms);
-        if self.has_calm {
-            pace.report_ms = self.report_ms(&CALM_REPORTS);
+        if self.has_reduced_sampling {
+            pace.report_ms = self.report_ms(&REDUCED_REPORTS);
         }
-        let Crowd { streams, watched, .. } = self.crowd;
+        let ClientCounts { streams, watched, .. } = self.counts;
         if self.watchers() > SMALL_FLEET && watched > streams * FEW_CIRCUITS {
             pace.keep_ms = REPLACED_CIRCUITS.interval_ms(watched);
         }
@@ -234,11 +236,11 @@ impl Pace {
     }
 
     /// The grace time: how long the node waits before it tells its streams of a lost quorum. The
-    /// quorum is lost for a moment in each election, and whenever a crowded node is a little late.
+    /// quorum is lost for a moment in each election, and whenever a busy node is a little late.
     /// Without the wait, thousands of clients would move to other nodes each time.
     pub(crate) fn quorum_grace(&self) -> Duration {
-        let crowd = self.watchers().saturating_sub(CLIENTS_WITHOUT_GRACE);
-        (GRACE_PER_CLIENT * crowd as u32).min(MAX_QUORUM_GRACE)
+        let counts = self.watchers().saturating_sub(CLIENTS_WITHOUT_GRACE);
+        (GRACE_PER_CLIENT * counts as u32).min(MAX_QUORUM_GRACE)
     }
 
     /// How long a client without a stream counts after a report.
@@ -260,12 +262,12 @@ impl Pace {
     /// The number of all clients, with or without a stream. Each sends reports and asks for
     /// permits.
     fn reporters(&self) -> usize {
-        self.crowd.watching + self.crowd.syncing
+        self.counts.watching + self.counts.syncing
     }
 
     /// The number of clients that get heartbeats.
     fn watchers(&self) -> usize {
-        self.crowd.watching.max(self.crowd.streams / STREAMS_OF_CLIENT)
+        self.counts.watching.max(self.counts.streams / STREAMS_OF_CLIENT)
     }
 }
 
@@ -285,10 +287,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_crowded_node_delays_the_news_of_a_lost_quorum() {
+    fn only_a_busy_node_delays_the_news_of_a_lost_quorum() {
         let grace_ms = |clients| {
             let mut pace = Pace::new(Instant::now());
-            (pace.crowd.streams, pace.crowd.watching) = (clients, clients);
+            (pace.counts.streams, pace.counts.watching) = (clients, clients);
             pace.quorum_grace().as_millis()
         };
         assert_eq!([0, 100, 200, 5000].map(grace_ms), [0, 0, 1000, 5000]);
@@ -299,8 +301,8 @@ mod tests {
         let keep_ms = |(clients, circuits): (usize, usize)| {
             let now = Instant::now();
             let mut pace = Pace::new(now);
-            (pace.crowd.streams, pace.crowd.watching) = (clients, clients);
-            pace.crowd.watched = clients * circuits;
+            (pace.counts.streams, pace.counts.watching) = (clients, clients);
+            pace.counts.watched = clients * circuits;
             pace.of_stream(0, now).keep_ms
         };
         // Each pair has the clients and the circuits of each. The first fleet is small, and the
@@ -311,13 +313,13 @@ mod tests {
     }
 
     /// A client without a stream learns of changes only from the responses to its reports. So it
-    /// must not report less often during a calm.
+    /// must not report less often during reduced sampling.
     #[test]
-    fn a_calm_slows_down_only_the_clients_with_a_stream() {
+    fn reduced_sampling_slows_down_only_the_clients_with_a_stream() {
         let now = Instant::now();
         let mut pace = Pace::new(now);
         // 120 clients at 12 reports a second give 10 s, and at 25 a second 4.8 s.
-        (pace.crowd.watching, pace.has_calm) = (120, true);
+        (pace.counts.watching, pace.has_reduced_sampling) = (120, true);
         assert_eq!(
             (pace.of_stream(0, now).report_ms, pace.message(now).report_ms),
             (10_000, 4800)
@@ -345,10 +347,10 @@ mod tests {
         let now = Instant::now();
         let report_ms = |clients, latency_ms| {
             let pace = Pace {
-                crowd: Crowd {
+                counts: ClientCounts {
                     streams: clients,
                     watching: clients,
-                    ..Crowd::default()
+                    ..ClientCounts::default()
                 },
                 latency: Duration::from_millis(latency_ms),
                 ..Pace::new(now)

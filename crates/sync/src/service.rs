@@ -1,7 +1,7 @@
 //! Runs [`FleetLogic`] on a real node: its timers, the queue of reports, and the streams of views.
 //!
-//! This is the only part of the crate that has tasks, reads the clock or talks to Raft. The simulator
-//! replaces it, and so can run everything else in simulated time.
+//! This is the only part of the crate that has tasks, reads the clock or talks to Raft. The
+//! simulator replaces it, and so can run everything else in simulated time.
 
 mod report_queue;
 mod view_stream;
@@ -71,9 +71,14 @@ impl Fleet {
         stop: CancellationToken,
     ) -> (Arc<Self>, impl Future<Output = ()>) {
         let (reports, propose) = ReportQueue::new(replica.clone());
-        let hurry = Waker::from(reports.hurry.clone());
+        let flush_early = Waker::from(reports.flush_early.clone());
         let fleet = Arc::new(Self {
-            logic: FleetLogic::new(Local(replica.clone()), max_watch_bytes, hurry, Instant::now()),
+            logic: FleetLogic::new(
+                Local(replica.clone()),
+                max_watch_bytes,
+                flush_early,
+                Instant::now(),
+            ),
             replica,
             reports,
         });

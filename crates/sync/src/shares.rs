@@ -171,8 +171,8 @@ impl Shares {
     /// The calls that the client of an item wanted to make, including the rejected ones.
     ///
     /// Usually the node estimates the calls from the samples. That gives too few while a circuit
-    /// rejects calls, or while it is [calm](crate::calm). The node then counts this number instead,
-    /// so that the share is right when normal sampling resumes.
+    /// rejects calls, or while it has [reduced sampling](crate::reduced_sampling). The node then
+    /// counts this number instead, so that the share is right when normal sampling resumes.
     pub(crate) fn wanted_calls(&self, item: &ReportItem, now: Instant) -> f64 {
         let rate = self.calls(&item.name, now);
         // One item can sum up the calls of a long time. The bound keeps it from distorting the

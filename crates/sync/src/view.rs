@@ -26,7 +26,7 @@ use brama_proto::v1;
 use brama_proto::view::{self, Sampling};
 
 use crate::admitted::Admitted;
-use crate::{LocalState, call_window, calm};
+use crate::{LocalState, call_window, reduced_sampling};
 
 /// What a view depends on besides the replicated state.
 #[derive(Debug)]
@@ -36,8 +36,8 @@ pub(crate) struct Context {
     /// Whether the circuit has so many clients that they must sample their calls. The clients of an
     /// adaptive circuit sample even if this is false.
     pub(crate) is_large: bool,
-    /// Whether this node has made the circuit calm.
-    pub(crate) is_calm: bool,
+    /// Whether this node has reduced the circuit's sampling.
+    pub(crate) is_reduced: bool,
     /// Whether clients must sample with a higher probability for a moment, because the cluster
     /// needs outcomes quickly to decide about an opening.
     pub(crate) is_share_raised: bool,
@@ -78,10 +78,11 @@ pub(crate) struct View {
     /// Whether the circuit's window of calls is strained.
     pub(crate) is_strained: bool,
     pub(crate) is_adaptive: bool,
-    /// Whether the circuit can become calm, judging by its policy and by the number of its clients.
-    pub(crate) can_be_calm: bool,
-    /// Whether the circuit is calm.
-    is_calm: bool,
+    /// Whether the circuit can have reduced sampling, judging by its policy and by the number of
+    /// its clients.
+    pub(crate) can_reduce_sampling: bool,
+    /// Whether the circuit has reduced sampling.
+    is_reduced: bool,
     /// Whether the view asks its clients to send nothing at once but samples.
     only_samples: bool,
     pub(crate) built_at: Instant,
@@ -113,11 +114,11 @@ pub(crate) struct Known {
     /// Whether the client's view has a suspension from the replicated state.
     pub(crate) has_suspension: bool,
     /// Whether the client has nothing to send at once but samples. That is so if its view admits
-    /// all calls or none, and asks for no other immediate report. The failure that ends a calm is
-    /// the one exception, which such a client also reports at once.
+    /// all calls or none, and asks for no other immediate report. The failure that restores full
+    /// sampling is the one exception, which such a client also reports at once.
     pub(crate) only_samples: bool,
-    /// Whether the client has the view of a calm circuit.
-    pub(crate) is_calm: bool,
+    /// Whether the client has the view of a circuit with reduced sampling.
+    pub(crate) is_reduced: bool,
 }
 
 /// Parses a tag, which [`view::tag`] writes as a hexadecimal number.
@@ -137,7 +138,7 @@ impl Wanted {
                 samples: None,
                 has_suspension: false,
                 only_samples: false,
-                is_calm: false,
+                is_reduced: false,
             },
             has_any_view: !tag.is_empty(),
         }
@@ -194,7 +195,7 @@ impl Known {
             .report
             .and_then(|report| Some((report.share? as f32, report.failure_factor as f32)));
         let suspended = view.suspended(replica, name, sessions);
-        (self.has_suspension, self.is_calm) = (suspended.is_some(), view.is_calm);
+        (self.has_suspension, self.is_reduced) = (suspended.is_some(), view.is_reduced);
         self.only_samples = view.only_samples && suspended.is_none();
         let own = suspended
             .or_else(|| view.exempted(sessions))
@@ -313,10 +314,10 @@ pub(crate) fn build(
             call_window::relax(&mut message, machine, name);
         }
         let only_samples = context.is_large && has_only_samples(&message);
-        let can_be_calm = context.is_large && calm::is_possible(&message);
-        let is_calm = context.is_calm && can_be_calm;
-        if let Some(report) = message.report.as_mut().filter(|_| is_calm) {
-            calm::reduce_samples(report);
+        let can_reduce_sampling = context.is_large && reduced_sampling::is_possible(&message);
+        let is_reduced = context.is_reduced && can_reduce_sampling;
+        if let Some(report) = message.report.as_mut().filter(|_| is_reduced) {
+            reduced_sampling::reduce_samples(report);
         }
         // Exemptions and divisions change the view's `limit`, so they need one.
         let limited = message.limit.and_then(|_| machine.health(name));
@@ -333,8 +334,8 @@ pub(crate) fn build(
                 .flat_map(CircuitHealth::exempt_clients)
                 .collect(),
             only_samples,
-            can_be_calm,
-            is_calm,
+            can_reduce_sampling,
+            is_reduced,
             unregistered_at: machine.unregistered_at(name).filter(|_| message.status.is_none()),
             message,
             status: None,

@@ -22,7 +22,6 @@ mod churn;
 mod clocks;
 mod cold_start;
 mod conditions;
-mod crowd;
 mod cursors;
 mod damage;
 mod disk_pauses;
@@ -45,6 +44,7 @@ mod lifecycle;
 mod lossy_power;
 mod lost_majority;
 mod many_due;
+mod many_subscribers;
 mod membership;
 mod modes;
 mod new_clients;
@@ -134,7 +134,7 @@ scenarios! {
     Churn(churn) needs Nothing,
     Drain(drain) needs Nothing,
     Hostile(hostile) needs Nothing,
-    Crowd(crowd) needs Nothing,
+    ManySubscribers(many_subscribers) needs Nothing,
     Unreachable(unreachable) needs Nothing,
     PauseLeader(pause_leader) needs Nothing,
     Idle(idle) needs Nothing,

@@ -295,7 +295,7 @@ impl Server {
         let woken = std::mem::take(&mut *self.woken.lock());
         for task in woken {
             match task {
-                Task::ReportQueue => self.delayed.iter_mut().for_each(Group::hurry),
+                Task::ReportQueue => self.delayed.iter_mut().for_each(Group::flush_early),
                 Task::Stream(process) => self.on_heartbeat(process, clock),
             }
         }

@@ -205,11 +205,11 @@ fn a_large_fleet_stops_within_a_third_of_a_second() {
     assert!(score.stop.unwrap() <= 0.35, "{score:?}");
 }
 
-/// With stray failures, the same fleet is never calm.
+/// With stray failures, the same fleet never has reduced sampling.
 #[test]
-fn a_calm_fleet_sends_fewer_reports_and_is_stopped_and_limited_as_soon() {
+fn a_fleet_with_reduced_sampling_sends_fewer_reports_and_is_stopped_and_limited_as_soon() {
     for name in ["down", "hang", "overload"] {
-        let [(calm, few), (sampling, many)] = [0.0, 0.005].map(|noise| {
+        let [(reduced, few), (sampling, many)] = [0.0, 0.005].map(|noise| {
             let parameters = Parameters {
                 noise,
                 from: 12.0,
@@ -225,7 +225,7 @@ fn a_calm_fleet_sends_fewer_reports_and_is_stopped_and_limited_as_soon() {
             )
         });
         assert!(few < many, "{name}: {few} and {many} requests");
-        let is_as_good = calm.wasted <= 1.15 * sampling.wasted && calm.good >= sampling.good - 5.0;
-        assert!(is_as_good, "{name}: {calm:?} and {sampling:?}");
+        let is_as_good = reduced.wasted <= 1.15 * sampling.wasted && reduced.good >= sampling.good - 5.0;
+        assert!(is_as_good, "{name}: {reduced:?} and {sampling:?}");
     }
 }

@@ -242,7 +242,7 @@ fn a_dead_dependency_opens_the_circuit_and_gets_few_probes() {
     }
 }
 
-/// No circuit is calm at level 8.
+/// No circuit has reduced sampling at level 8.
 #[test]
 fn a_fleet_without_failures_sends_fewer_requests_and_stops_as_soon() {
     for (replicas, rate) in [(100, 4.0), (1000, 4.0)] {
@@ -255,18 +255,22 @@ fn a_fleet_without_failures_sends_fewer_requests_and_stops_as_soon() {
             ..fleet_of(replicas, rate)
         };
         let down = Scenario::named("down", &parameters).unwrap();
-        let [sampling, calm] =
+        let [sampling, reduced] =
             [FeatureLevel::EIGHTH, FeatureLevel::NEWEST].map(|level| compare_at(level, size(6, 20), &down));
         let requests = |run: &Compared| run.decisions.iter().map(|decided| decided.requests).sum::<u32>();
-        println!("requests: {} instead of {}", requests(&calm), requests(&sampling));
+        println!(
+            "requests: {} instead of {}",
+            requests(&reduced),
+            requests(&sampling)
+        );
         // They include those of the start and of the outage.
-        assert!(5 * requests(&calm) < 4 * requests(&sampling));
-        assert!(calm.brama.wasted <= 1.3 * sampling.brama.wasted + 10.0);
+        assert!(5 * requests(&reduced) < 4 * requests(&sampling));
+        assert!(reduced.brama.wasted <= 1.3 * sampling.brama.wasted + 10.0);
     }
 }
 
 #[test]
-fn failures_after_a_calm_open_no_healthy_circuit() {
+fn failures_after_reduced_sampling_open_no_healthy_circuit() {
     for (replicas, rate) in [(60, 10.0), (300, 3.0)] {
         let parameters = Parameters {
             noise: 0.0,

@@ -53,7 +53,7 @@ fn the_built_in_policy_breaks_only_the_known_cases() {
 
 #[test]
 fn the_adaptive_policy_breaks_only_the_known_cases() {
-    // The trickle has more calls than the breakers of a few clients send.
+    // The probe traffic has more calls than the breakers of a few clients send.
     assert_breaks_only(true, &[1, 39].map(|seed| (seed, Property::Sparing)));
 }
 

@@ -87,7 +87,7 @@ mod stop {
         it_waits_for_the_successes_after_a_blip: assert_eq!(case(7_100_970).pages, 1);
         it_waits_for_a_quota: at_most(model("counted", false, 5006).wasted, 450.0);
         without_a_rise_of_the_latency_it_is_no_overload: at_least(good(7_101_925), 85.0);
-        a_trickle_of_hanging_calls_stays_below_the_demand: at_most(outage_calls(7_100_636), 26.0);
+        probe_traffic_of_hanging_calls_stays_below_the_demand: at_most(outage_calls(7_100_636), 26.0);
         the_fleet_returns_with_the_rate_of_its_search: holds(7_101_100, Property::Harmless);
     }
 }

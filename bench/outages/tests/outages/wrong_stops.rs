@@ -37,7 +37,7 @@ fn a_few_accepted_long_calls_prevent_a_stop() {
 }
 
 #[test]
-fn the_trickle_of_a_quiet_fleet_grows_while_its_long_calls_run() {
+fn the_probe_traffic_of_a_quiet_fleet_grows_while_its_long_calls_run() {
     assert_holds(4_200_201, Property::NotWorse);
 }
 

@@ -1,4 +1,4 @@
-//! Decides whether a limit may stay. It knows no formula, and overrules all of them.
+//! A safety check that ends any limit which does not help, whichever formula has computed it.
 //!
 //! A limit begins on a guess, hits all replicas, and hides the evidence against itself. So:
 //!

@@ -25,7 +25,7 @@ const MIN_TOKEN_RATE: f64 = 0.5;
 /// Where another part of the limit sets the rate, tokens and slots only hold a client that retries
 /// to this multiple of its part.
 const SPARE_FACTOR: f64 = 2.0;
-/// The admitted share during a pause of the trickle. With 0 there would be no limit, and each
+/// The admitted share during a pause of the probe traffic. With 0 there would be no limit, and each
 /// client would get a new token.
 const LEAST_SHARE: f64 = 1e-9;
 /// The sum of the clients' rates is the whole demand if less than this part of the clients has no
@@ -266,7 +266,7 @@ impl Demand {
 
     /// The limit at which clients like the median one begin `rate` calls a second together. No
     /// client exceeds its part of `most`.
-    pub(super) fn trickle(&self, rate: f64, most: f64, time: f64) -> RunningLimit {
+    pub(super) fn probe_traffic(&self, rate: f64, most: f64, time: f64) -> RunningLimit {
         let clients = self.sum(|_| 1.0);
         let time = time + self.excess;
         let mut below = 0.0;

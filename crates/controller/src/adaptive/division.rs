@@ -1,9 +1,10 @@
-//! Divides the rate of a limit, if some services must yield.
+//! Divides a rate limit among services of different priority.
 //!
-//! The clients form up to three *sides*: the background services, a crowd (`crowd.rs`), and all
-//! others. The others take what they need first, then the crowd, and then the background services.
-//! A side that yields keeps a *floor*, so it is never starved. No floor is more than the common
-//! limit would give that side, so the others never lose by a division.
+//! The clients form up to three *sides*: background services, [heavy
+//! callers](super::heavy_callers), and all others. The others take what they need first, then the
+//! heavy callers, and then the background services. A deprioritized side keeps a minimum rate, its
+//! *floor*, so it is never starved. The floor never exceeds what that side would get under an equal
+//! limit, so the others never lose by the division.
 
 use std::collections::BTreeMap;
 
@@ -11,8 +12,8 @@ use brama_core::Machine;
 use brama_core::status::division::{Division, Portion, YieldCause, Yielding};
 use brama_core::status::shedding::{ALL_CALLS, RunningLimit};
 
-use super::crowd::{Caller, Search};
 use super::demand::Demand;
+use super::heavy_callers::{Caller, Search};
 use super::limit::Limit;
 use super::numbers::RETRY_TIME;
 use super::services::UsualCalls;
@@ -20,8 +21,9 @@ use super::{Fleet, seconds};
 use crate::evaluation::Evaluation;
 use crate::table::client::Client;
 
-/// The floor of a crowd is this part of the rate, or what the usual calls leave if that is more.
-const CROWD_FLOOR: f64 = 0.5;
+/// The floor of heavy callers is this part of the rate, or what the usual calls leave if that is
+/// more.
+const HEAVY_CALLERS_FLOOR: f64 = 0.5;
 /// The floor of the background services, as a part of the rate.
 const BACKGROUND_FLOOR: f64 = 0.1;
 /// That floor is at most this part of what the common limit would give them, so that a small job
@@ -89,17 +91,17 @@ pub(super) fn divide(
         usual,
         last: last.find(|side| side.cause == YieldCause::Crowding),
     };
-    if let Some(crowd) = search.crowd() {
-        let (members, rest): (Vec<_>, Vec<_>) = callers.iter().partition(|caller| crowd.has(caller));
+    if let Some(heavy) = search.heavy_callers() {
+        let (members, rest): (Vec<_>, Vec<_>) = callers.iter().partition(|caller| heavy.has(caller));
         let own = demand_of(&members);
         let common = demand.fair_part(&own, rate);
         // A service crowds out nobody with its usual part.
-        if !crowd.is_new || crowd.usual_part * rate < common {
+        if !heavy.is_new || heavy.usual_part * rate < common {
             sides.push(Side {
                 cause: YieldCause::Crowding,
-                services: crowd.services,
-                spared: crowd.spared,
-                floor: (CROWD_FLOOR.max(crowd.usual_part) * rate).min(common),
+                services: heavy.services,
+                spared: heavy.spared,
+                floor: (HEAVY_CALLERS_FLOOR.max(heavy.usual_part) * rate).min(common),
                 demand: own,
             });
             callers = rest;

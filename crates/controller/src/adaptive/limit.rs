@@ -1,7 +1,7 @@
-//! Begins a limit, lets its formula move the rate, and ends it.
+//! The life cycle of a limit: it begins, a formula adjusts its rate, and it ends.
 //!
-//! The dependency counts as *overloaded* while the sign of too much load lasts. The rate then
-//! falls.
+//! The dependency counts as *saturated* (`overloaded`) while the signal that began the limit lasts,
+//! such as a queue or refused calls. During that time, the rate falls.
 
 use brama_core::ClusterTime;
 
@@ -185,7 +185,8 @@ impl Limit {
     pub(super) fn after_stop(capacity: Option<f64>, fleet: &Fleet) -> Self {
         // Long calls are reported late, so the demand seems low.
         let demand = match fleet.traffic.usual_rate() {
-            // A controller that has started during the stop knows only the calls of the trickle.
+            // A controller that has started during the stop knows only the calls of the probe
+            // traffic.
             0.0 => fleet.demand.total,
             usual => usual.max(fleet.wanted()),
         };

@@ -1,20 +1,21 @@
-//! Searches for the recovery of a dependency that is down. Only an answer ends the search.
+//! Detects the recovery of a dependency that is down. While the circuit blocks calls, a *search*
+//! lets a few of them through, until one gets an answer.
 //!
 //! | the search is | if | what passes |
 //! | --- | --- | --- |
-//! | a trickle | usually | a share of all calls, with a pause after each refusal |
+//! | probe traffic | usually | a share of all calls, with a pause after each refusal |
 //! | a rotation | rejections cancel the admitted calls | all calls of a few clients in each round |
 //!
-//! A trickle can become a rotation, and a rotation stays one. Either search is *overdue* while no
-//! call was seen for the time to retry. It then admits one call in each of a few clients.
+//! Probe traffic can become a rotation, and a rotation stays one. Either search is *overdue* while
+//! no call was seen for the time to retry. It then admits one call in each of a few clients.
 //!
 //! While calls are rejected and no admitted one ends, the search doubles in steps (`steps.rs`).
 //! Beside the search, the quietest clients call until their first failure (`exemptions.rs`).
 
 mod exemptions;
+mod probe_traffic;
 mod rotation;
 mod steps;
-mod trickle;
 
 use brama_core::ClusterTime;
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
@@ -41,8 +42,9 @@ const QUICK_REPORTS: u8 = 3;
 /// The seconds after which a round of a rotation ends that has had only ignored calls: its pause,
 /// and the time to report them.
 const LONGEST_ROUND: f64 = LONGEST_PAUSE + REGULAR_REPORT_TIME;
-/// The seconds after which a hanging call of a trickle is assumed to fail, without a known timeout.
-const ASSUMED_TRICKLE_TIMEOUT: f64 = OWN_PAUSE_TIME;
+/// The seconds after which a hanging call of probe traffic is assumed to fail, without a known
+/// timeout.
+const ASSUMED_PROBE_TRAFFIC_TIMEOUT: f64 = OWN_PAUSE_TIME;
 /// The seconds after which a hanging call of a rotation is assumed to fail, without a known
 /// timeout. It is short, because the gaps between the requests of a fan-out can look like calls
 /// that hang.
@@ -78,7 +80,7 @@ pub(super) struct Outage {
 #[derive(Clone, Copy, Debug)]
 enum Search {
     /// A share of all calls passes, unless too many of those calls are `cancelled`.
-    Trickle { cancelled: Cancelled },
+    ProbeTraffic { cancelled: Cancelled },
     /// All calls of a few clients pass. `skipped_rounds` counts the rounds since the last failure
     /// that have had only ignored calls.
     Rotation { skipped_rounds: usize },
@@ -154,7 +156,7 @@ impl Outage {
             aging: 1.0 - DOUBT * usual_failure_rate,
             search: match cancelled.are_many() {
                 true => Search::Rotation { skipped_rounds: 0 },
-                false => Search::Trickle { cancelled },
+                false => Search::ProbeTraffic { cancelled },
             },
             failures,
             steps: Steps::new(now),
@@ -187,7 +189,7 @@ impl Outage {
             self.steps.on_calls(at);
         }
         // Clients report ignored calls late, and under any generation.
-        if let Search::Trickle { cancelled } = &mut self.search
+        if let Search::ProbeTraffic { cancelled } = &mut self.search
             && from >= self.since
         {
             cancelled.count(all);
@@ -197,13 +199,13 @@ impl Outage {
                 self.on_outcomes(self.failure_evidence(details, new, at), at);
                 self.has_answer |= all.successes + calls.wrong.failures > 0;
             }
-            Search::Trickle { cancelled } if cancelled.are_many() => self.begin_round(0, at),
+            Search::ProbeTraffic { cancelled } if cancelled.are_many() => self.begin_round(0, at),
             Search::Rotation { skipped_rounds }
                 if all.ignored > 0 && seconds(self.steps.paused_at(), at) > LONGEST_ROUND =>
             {
                 self.begin_round(skipped_rounds + 1, at);
             }
-            Search::Trickle { .. } | Search::Rotation { .. } => {}
+            Search::ProbeTraffic { .. } | Search::Rotation { .. } => {}
         }
         has_calls || was_silent
     }
@@ -233,7 +235,7 @@ impl Outage {
         evaluation: &mut Evaluation,
     ) -> Admitted {
         let mut plan = match self.search {
-            Search::Trickle { .. } => trickle::plan(self, capacity, fleet, evaluation),
+            Search::ProbeTraffic { .. } => probe_traffic::plan(self, capacity, fleet, evaluation),
             Search::Rotation { skipped_rounds } => rotation::plan(self, skipped_rounds, fleet, evaluation),
         };
         if let Some(at) = plan.changes_at {
@@ -289,7 +291,7 @@ impl Outage {
         // older ones and its siblings, and it can share its report with the rejections before it.
         let older_have_ended = self.age(at) > OLDER_CALLS_TIME + OUTLIER * load.success_us as f64 / 1e6;
         match self.search {
-            Search::Trickle { .. } if load.running > 0 && older_have_ended => FailureEvidence::Hung,
+            Search::ProbeTraffic { .. } if load.running > 0 && older_have_ended => FailureEvidence::Hung,
             Search::Rotation { .. } if load.timeout_ms > 0 => FailureEvidence::Quick,
             _ if new.rejected > 0.0 && new.begun >= 0.0 => FailureEvidence::Quick,
             _ => FailureEvidence::Unclear,
@@ -300,7 +302,7 @@ impl Outage {
     fn time_to_fail(&self, fleet: &Fleet) -> f64 {
         match (self.failures, self.search) {
             (Failures::Quick, _) => 0.0,
-            (_, Search::Trickle { .. }) => fleet.demand.timeout.unwrap_or(ASSUMED_TRICKLE_TIMEOUT),
+            (_, Search::ProbeTraffic { .. }) => fleet.demand.timeout.unwrap_or(ASSUMED_PROBE_TRAFFIC_TIMEOUT),
             (_, Search::Rotation { .. }) => fleet.demand.timeout.unwrap_or(ASSUMED_ROTATION_TIMEOUT),
         }
     }
@@ -324,7 +326,7 @@ impl Outage {
             return Verdict::NotMet;
         };
         let quiet_from = match self.search {
-            Search::Trickle { .. } => self.steps.called_at(),
+            Search::ProbeTraffic { .. } => self.steps.called_at(),
             // The client of a round reports nothing while its calls run, but the others do.
             Search::Rotation { .. } => self.steps.called_at().max(self.steps.rejected_at()),
         };

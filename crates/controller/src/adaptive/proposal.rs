@@ -1,4 +1,5 @@
-//! Keeps the replicated decision of an adaptive circuit in step with its phase.
+//! Decides when the leader proposes a new limit, so that the replicated decision of an adaptive
+//! circuit follows the phase that the controller has computed.
 
 use std::sync::Arc;
 
@@ -32,7 +33,8 @@ const OUTAGE_TAIL_MS: u64 = 5000;
 const OVERLOAD_TAIL_MS: u64 = 15_000;
 /// The least factor by which a limit must change to be proposed. Each change goes to all clients.
 const LIMIT_TOLERANCE: f64 = 1.05;
-/// The least factor by which a trickle must change to be proposed. A trickle need not be exact.
+/// The least factor by which probe traffic must change to be proposed. Probe traffic need not be
+/// exact.
 const STOP_TOLERANCE: f64 = 1.4;
 /// The most milliseconds by which two stated times differ only by their rounding.
 const STATED_TOLERANCE_MS: u64 = 1000;

@@ -1,4 +1,4 @@
-//! Finds that a rate limit refuses the calls, and until when it says so.
+//! Detects that the dependency's own rate limit refuses the calls, and tracks its `Retry-After`.
 
 use std::ops::RangeInclusive;
 

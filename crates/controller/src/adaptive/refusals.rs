@@ -1,4 +1,5 @@
-//! Keeps the rate just above that which a dependency accepts, if it refuses the other calls.
+//! Computes the rate limit for a dependency with a quota. The rate stays just above the one that
+//! the dependency accepts, so that a few calls are refused.
 
 use super::limit::{Formula, Limit, Pressure, Start, Step};
 use super::numbers::{

@@ -1,4 +1,5 @@
-//! Finds an outage while older calls still succeed, and keep ending the run of failures.
+//! Detects an outage in which all new calls are refused, while older calls still succeed and so
+//! keep resetting the count of consecutive failures.
 
 use brama_core::ClusterTime;
 use brama_core::controller::observation::AdaptiveCalls;

@@ -1,4 +1,5 @@
-//! Decides that nothing succeeds, and whether load is the cause.
+//! Decides when an adaptive circuit blocks calls because none of them succeeds, and whether an
+//! overload has caused that.
 
 use brama_core::ClusterTime;
 
@@ -50,8 +51,8 @@ pub(super) enum StopCase {
     Resumed,
     /// A long run is no chance, and no healthy client makes calls.
     NoHealthyCaller,
-    /// A long run of proven clients is no chance, and has enough witnesses.
-    Witnessed,
+    /// A long run of proven clients is no chance, and has enough failing clients.
+    EnoughClientsFail,
     /// A long run has lasted until its deadline without a success.
     DeadlinePassed,
     /// Clients are suspended, and none of the others works.
@@ -148,7 +149,9 @@ impl<'a> FailingRun<'a> {
         } else if evaluation.is_significant(run.failures) && !evaluation.are_calling(evaluation.healthy()) {
             Verdict::Met(StopCase::NoHealthyCaller)
         } else if run.proven >= MIN_RUN && evaluation.is_significant(run.counted) {
-            evaluation.witnessed().map(|()| StopCase::Witnessed)
+            evaluation
+                .enough_clients_fail()
+                .map(|()| StopCase::EnoughClientsFail)
         } else {
             Verdict::NotMet
         }

@@ -1,4 +1,5 @@
-//! Measures what a dependency serves while it refuses many calls, and no limit applies yet.
+//! Measures how many calls a dependency still serves while it refuses many others, before a limit
+//! applies.
 
 use brama_core::ClusterTime;
 

@@ -1,5 +1,5 @@
-//! Exact counts of the calls of a fleet. They arrive later than sampled calls, but have no error of
-//! sampling.
+//! Exact counts of the calls of a fleet. They arrive later than the sampled calls, but have no
+//! sampling error.
 
 use brama_core::Summary;
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};

@@ -1,4 +1,4 @@
-//! Delays the next limit after one that has failed the [check](super::check).
+//! Backs off before the next limit, after one has failed the [check](super::check).
 
 use brama_core::ClusterTime;
 use brama_core::controller::decision::LimitWait;
@@ -84,8 +84,9 @@ impl Waits {
         });
     }
 
-    /// The count with which a limit or a stop begins. It continues a recent one, because a trickle
-    /// cancels only one call of each request, and would need many requests to find that out again.
+    /// The count with which a limit or a stop begins. It continues a recent one, because probe
+    /// traffic cancels only one call of each request, and would need many requests to find that out
+    /// again.
     pub(super) fn cancelled(&self, counted_share: f64, now: ClusterTime) -> Cancelled {
         let recent = (self.cancelled.as_deref()).filter(|(_, at)| seconds(*at, now) < CANCELLED_MEMORY_TIME);
         recent.map_or(Cancelled::new(counted_share), |(cancelled, _)| *cancelled)

@@ -19,7 +19,7 @@ enum RunCase {
     /// No healthy client makes calls, so no success can be expected.
     NoHealthyCaller,
     /// Enough clients have failed to speak for the fleet.
-    Witnessed,
+    EnoughClientsFail,
     /// The wait ends without a success.
     WaitOver,
     /// The wait ends right after a stall, and only a few clients have failed. The others can still
@@ -49,7 +49,7 @@ impl Evaluation<'_> {
         let reason = match self.run_case(waiting) {
             Verdict::NotMet => return,
             Verdict::NotBefore(at) => return self.schedule(at),
-            Verdict::Met(RunCase::NoHealthyCaller | RunCase::Witnessed | RunCase::WaitOver) => {
+            Verdict::Met(RunCase::NoHealthyCaller | RunCase::EnoughClientsFail | RunCase::WaitOver) => {
                 return self.open(None, Rule::RuleMet);
             }
             Verdict::Met(RunCase::NeedsUnproven { unproven }) => Rule::UnprovenRun.with([
@@ -84,7 +84,9 @@ impl Evaluation<'_> {
             self.met_shortly_before(waiting.ends_at)
                 .map(|()| self.case_at_end_of_wait())
         };
-        self.witnessed().map(|()| RunCase::Witnessed).or_else(end_of_wait)
+        self.enough_clients_fail()
+            .map(|()| RunCase::EnoughClientsFail)
+            .or_else(end_of_wait)
     }
 
     fn case_at_end_of_wait(&self) -> RunCase {
@@ -92,7 +94,7 @@ impl Evaluation<'_> {
         let is_after_stall = stall_end.is_some_and(|end| self.now < end.plus_ms(self.tuning.min_silence_ms));
         let failing = self.present().filter(|(_, client)| client.failures() > 0).count();
         let present = self.present().count();
-        let are_few = (1..self.tuning.witnesses).contains(&failing) && failing <= present - failing;
+        let are_few = (1..self.tuning.min_failing_clients).contains(&failing) && failing <= present - failing;
         match is_after_stall && are_few {
             true => RunCase::FewAfterStall { failing, present },
             false => RunCase::WaitOver,
@@ -100,11 +102,11 @@ impl Evaluation<'_> {
     }
 
     /// Met if the run of the fleet is neither chance nor the trouble of a few clients.
-    pub(crate) fn witnessed(&self) -> Verdict {
+    pub(crate) fn enough_clients_fail(&self) -> Verdict {
         let table = self.table;
         let runs = self.clients().filter_map(|(_, client)| client.run.as_ref());
-        let witnesses = runs.filter(|run| run.witness_of == Some(table.successes));
-        if witnesses.count() < self.tuning.witnesses || self.run_can_be_chance() {
+        let failing = runs.filter(|run| run.failed_in_run == Some(table.successes));
+        if failing.count() < self.tuning.min_failing_clients || self.run_can_be_chance() {
             return Verdict::NotMet;
         }
         match table.run.began_at() {
@@ -221,7 +223,7 @@ impl Evaluation<'_> {
         let is_old = spans
             .iter()
             .any(|span| spans[0].first.plus_ms(self.tuning.steady_ms) <= span.last);
-        let are_many = spans.len() >= self.tuning.witnesses;
+        let are_many = spans.len() >= self.tuning.min_failing_clients;
         let have_overlapped = match spans[..] {
             // If there are only two clients, each needs more than one success.
             [a, b] => a.first < a.last && b.first < b.last && b.first < a.last,

@@ -1,4 +1,5 @@
-//! Orders the probes of a half-open circuit, and chooses the open period after them.
+//! Chooses which clients of a half-open circuit probe first, and how long the circuit stays open
+//! after a failed probe.
 
 use brama_core::ClusterTime;
 use brama_core::controller::decision::{Action, ProbeOrder};

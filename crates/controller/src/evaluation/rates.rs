@@ -1,4 +1,5 @@
-//! Finds the clients through which a rate is reached.
+//! Finds out whether a few clients alone push a failure rate over its threshold. They are then
+//! suspended, instead of opening the circuit for all.
 
 use brama_core::controller::decision::{Action, Waiting};
 use brama_core::event::{DecidingRule, RuleKind};

@@ -1,9 +1,9 @@
-//! Opens the circuit of an adaptive policy for its only client, if that is no fleet of one.
+//! Opens an adaptive circuit whose only client is new or makes few calls.
 //!
-//! A fleet stops only after a run of failures that chance cannot explain. A process that is new or
-//! quiet has too few calls for that test. Yet a test of its program expects an open circuit after
-//! five failures, and a rare job must page. So such a process opens its circuit. Five failures are
-//! weak evidence, so it gets the short open periods of a fleet.
+//! An adaptive circuit normally blocks calls only after more consecutive failures than chance can
+//! explain. A new or quiet process has too few calls for that test. Yet a test of its program
+//! expects an open circuit after five failures, and a failing nightly job must page. So such a
+//! process opens its circuit. Five failures are weak evidence, so the first open periods are short.
 
 use brama_core::controller::decision::Action;
 use brama_core::event::{DecidingRule, RuleKind};

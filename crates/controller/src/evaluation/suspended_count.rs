@@ -1,5 +1,5 @@
 //! Counts the suspended clients. At feature level 11, it is an incident if most stay suspended.
-//! Later levels measure the [lost calls](crate::harm).
+//! Later levels measure the [lost calls](crate::incidents).
 
 use brama_core::controller::decision::Action;
 use brama_core::event::incident::{SuspendedFleet, Trigger};

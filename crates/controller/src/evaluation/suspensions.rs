@@ -1,4 +1,5 @@
-//! Suspends sick clients, and chooses their pauses.
+//! Suspends the clients whose own calls fail while others succeed (outlier ejection), and chooses
+//! how long each pauses between its probes.
 
 use brama_core::ClusterTime;
 use brama_core::controller::decision::{Action, MAX_CLIENTS};

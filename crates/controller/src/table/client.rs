@@ -1,4 +1,4 @@
-//! One row of the table.
+//! What the controller knows about one client of a circuit: a row of the [table](super).
 
 use brama_core::ClusterTime;
 use brama_core::controller::observation::ReportedCalls;

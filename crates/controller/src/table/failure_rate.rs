@@ -1,4 +1,5 @@
-//! The share of failures that a fleet has without an outage.
+//! Estimates the share of calls that normally fail in a fleet, so that a run of failures can be
+//! compared with chance.
 
 use brama_core::ClusterTime;
 

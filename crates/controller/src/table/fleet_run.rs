@@ -1,4 +1,5 @@
-//! The run of a fleet: the failures since the last success of any caller.
+//! The consecutive failures of a whole fleet, its *run*: the failures since the last success of any
+//! client.
 
 use brama_core::ClusterTime;
 use brama_core::controller::observation::ReportedCalls;

@@ -1,4 +1,5 @@
-//! Remembers the proven clients that have lost their rows.
+//! Remembers which clients have succeeded since the circuit last closed, even after their rows were
+//! evicted from the table.
 
 use brama_core::controller::decision::MAX_CLIENTS;
 

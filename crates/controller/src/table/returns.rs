@@ -1,4 +1,5 @@
-//! Finds the return of a suspended client, which is news for those that were suspended with it.
+//! Notices when a suspended client recovers, and lets the clients that were suspended with it probe
+//! at once.
 //!
 //! Clients that began to fail together often have one cause, such as a zone or a timeout that is
 //! too short. When that cause ends, each would wait for the end of its own pause, and of a probe

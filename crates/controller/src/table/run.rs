@@ -1,4 +1,4 @@
-//! The run of one client: its failures since its last success.
+//! The consecutive failures of one client, which the controller calls its *run*.
 
 use std::sync::Arc;
 
@@ -38,7 +38,7 @@ pub(crate) struct Run {
     pub(crate) began_after: u64,
     /// [`Table::successes`](crate::table::Table::successes) at the client's last failure that
     /// counted for a run of the fleet.
-    pub(crate) witness_of: Option<u64>,
+    pub(crate) failed_in_run: Option<u64>,
     /// The table's [`StrayCalls`] at the first failure.
     pub(crate) stray_calls: StrayCalls,
 }

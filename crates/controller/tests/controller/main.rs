@@ -5,14 +5,14 @@
 mod adaptive;
 mod client_errors;
 mod closed;
+mod eviction;
 mod fleet;
-mod harm;
+mod incident_detection;
 mod incidents;
 mod memory;
 mod outage;
 mod pages;
 mod returns;
-mod room;
 mod search;
 mod single_client;
 #[allow(unreachable_pub, reason = "it is public in the harness")]

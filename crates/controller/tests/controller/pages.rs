@@ -5,7 +5,7 @@ use brama_core::event::incident::Ending;
 use brama_core::policy::Policy;
 
 use crate::fleet::Fleet;
-use crate::harm::{ends, fleet, paged, play, with_sick};
+use crate::incident_detection::{ends, fleet, paged, play, with_sick};
 use crate::throttling::answer;
 
 const MINUTE_MS: u64 = 60_000;

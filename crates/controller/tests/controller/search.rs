@@ -57,7 +57,7 @@ fn report_rejections(fleet: &mut Fleet, ignoring: &[u128]) {
     }
 }
 
-/// The first pauses of the trickle of a stopped fleet, in milliseconds.
+/// The first pauses of the probe traffic of a stopped fleet, in milliseconds.
 fn pauses(mut fleet: Fleet, count: usize) -> Vec<u64> {
     let pause_ms = |_| {
         let failed_at = fleet.now;
@@ -77,7 +77,7 @@ fn pauses(mut fleet: Fleet, count: usize) -> Vec<u64> {
 }
 
 #[test]
-fn the_pauses_of_the_trickle_grow_to_two_seconds_but_later_in_a_large_and_busy_fleet() {
+fn the_pauses_of_the_probe_traffic_grow_to_two_seconds_but_later_in_a_large_and_busy_fleet() {
     for (clients, later) in [(3, 1500..2000), (12, 500..1000)] {
         let pauses = pauses(stopped(clients, "503"), 200);
         assert!(pauses.is_sorted() && pauses[0] < 500, "{pauses:?}");

@@ -8,7 +8,7 @@ use brama_core::report::meaning::Facts;
 use brama_core::status::shedding::{Rejection, SheddingCause};
 
 use crate::fleet::Fleet;
-use crate::harm::ends;
+use crate::incident_detection::ends;
 
 fn adaptive() -> Policy {
     Policy::new().adaptive(true)

@@ -3,9 +3,9 @@
 //! Five failures in a row can mean that the dependency is down. They can also come from one client
 //! with a broken network, while 99 others succeed. The state machine cannot tell which. So if other
 //! clients have had successes, the circuit does not open at once. It *waits* for up to 450 ms for
-//! the *controller* (`brama-controller`), the part of the cluster that knows the calls of each client.
-//! The controller's decision is a command in the Raft log. It opens the circuit, or *suspends* the
-//! failing client, which then rejects only its own calls.
+//! the *controller* (`brama-controller`), the part of the cluster that knows the calls of each
+//! client. The controller's decision is a command in the Raft log. It opens the circuit, or
+//! *suspends* the failing client, which then rejects only its own calls.
 //!
 //! This file has the stored types, and these modules have the behaviour:
 //!

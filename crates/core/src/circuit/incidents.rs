@@ -66,7 +66,9 @@ impl Circuit {
         let ends_throttling =
             level.ends_throttling() && was_throttled && self.last_success_at.get().is_none_or(is_old);
         let reported_at = self.controlled().and_then(|fleet| fleet.adaptive_at);
-        level.pages_for_harm() && (was_limited || ends_throttling) && reported_at.is_some_and(is_old)
+        level.has_incidents_while_closed()
+            && (was_limited || ends_throttling)
+            && reported_at.is_some_and(is_old)
     }
 
     /// Sets [`Incident::limit_effect`], if an incident lasts.

@@ -87,7 +87,7 @@ pub enum Action {
     /// Says who probes in the next half-open state, or in the current one.
     ///
     /// From feature level 10 on, it also applies during a stop: the clients that it names are
-    /// exempt from the share of the trickle.
+    /// exempt from the share of the probe traffic.
     OrderProbes(ProbeOrder),
     /// Sets what a closed, adaptive circuit admits.
     Shed {
@@ -169,8 +169,8 @@ pub struct Shed {
     pub limit: Option<RunningLimit>,
     /// The calls a second for which both are meant. Another controller continues from it.
     pub rate: f64,
-    /// Whether only a trickle passes. When that begins, the generation rises and all suspensions
-    /// end, so that the calls in flight are late.
+    /// Whether only probe traffic passes. When that begins, the generation rises and all
+    /// suspensions end, so that the calls in flight are late.
     pub is_stopped: bool,
     /// Under a limit: the calls a second that pass in a busy client. 0: that is not known.
     #[serde(with = "crate::feature_level::since_11_or_left_out")]

@@ -1,8 +1,8 @@
 //! What the controller learns from applied entries.
 //!
-//! The *controller* (`brama-controller`) judges which client of a fleet is sick, so it must know who
-//! has reported what. Events do not say that. So the machine also notes an *observation* for each
-//! report item and each other change of such a circuit. One says, for example: "client A has
+//! The *controller* (`brama-controller`) judges which client of a fleet is sick, so it must know
+//! who has reported what. Events do not say that. So the machine also notes an *observation* for
+//! each report item and each other change of such a circuit. One says, for example: "client A has
 //! reported 3 failures, and the circuit is closed and waits for a decision".
 //!
 //! Each node's controller reads them in order. They are in no snapshot and no hash, and a reader

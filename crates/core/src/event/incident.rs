@@ -71,7 +71,7 @@ impl Ending {
     pub(crate) fn of(event: &Event, level: FeatureLevel) -> Option<Self> {
         match event.kind {
             EventKind::ConnectionRemoved => level.removes_unused_circuits().then_some(Self::Unused),
-            EventKind::ConnectionUnregistered => level.pages_for_harm().then_some(Self::Removed),
+            EventKind::ConnectionUnregistered => level.has_incidents_while_closed().then_some(Self::Removed),
             _ => None,
         }
     }

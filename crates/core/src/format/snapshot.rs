@@ -27,7 +27,7 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::access::Tokens;
 use crate::circuit::Circuit;
 use crate::command::Bootstrap;
-use crate::command::offer::Offer;
+use crate::command::eviction::EvictionCandidates;
 use crate::event::Event;
 use crate::event::event_log::EventLog;
 use crate::feature_level::{self, FeatureLevel};
@@ -138,7 +138,7 @@ struct Head {
     #[serde(with = "crate::feature_level::since_14")]
     services: u64,
     #[serde(with = "crate::feature_level::since_14")]
-    offer: Arc<Offer>,
+    candidates: Arc<EvictionCandidates>,
 }
 
 impl Frozen {
@@ -195,7 +195,7 @@ impl Frozen {
             answers: state.answers.iter().len() as u64,
             lineage: state.lineage,
             services: state.services.iter().len() as u64,
-            offer: state.offer.clone(),
+            candidates: state.candidates.clone(),
         };
         write_record(&mut out, level, &head)?;
         for profile in state.profiles.iter() {
@@ -257,7 +257,7 @@ impl Frozen {
             bulk: head.bulk,
             stalls: head.stalls,
             lineage: head.lineage,
-            offer: head.offer,
+            candidates: head.candidates,
             ..ClusterState::default()
         };
         let mut profiles = Vec::new();

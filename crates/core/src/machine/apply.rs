@@ -122,8 +122,8 @@ impl Machine {
                 self.resume(*since);
                 Ok(Reply::Done)
             }
-            Command::Offer(offer) => {
-                self.state.offer = Arc::new((**offer).clone());
+            Command::SetEvictionCandidates(candidates) => {
+                self.state.candidates = Arc::new((**candidates).clone());
                 Ok(Reply::Done)
             }
             Command::SetMode(set_mode) => self.set_mode(set_mode),

@@ -63,7 +63,7 @@ commands! {
     Apply = "apply",
     Decide = "decide",
     Resume = "resume",
-    Offer = "offer",
+    SetEvictionCandidates = "offer",
 }
 
 /// Results of report items.

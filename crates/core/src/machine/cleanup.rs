@@ -4,8 +4,8 @@
 //! | --- | --- | --- |
 //! | closed, without failures, and from level 13 without an incident | its own threshold | 1 |
 //! | closed, without an incident | its own threshold, if a new one needs its place | 11 |
-//! | closed, without settings | any time, if it is [offered](super::offers) for a new one | 14 |
-//! | failing, without settings | any time, if it is offered for a new one | 15 |
+//! | closed, without settings | any time, if it is an [eviction candidate](super::eviction) | 14 |
+//! | failing, without settings | any time, if it is an eviction candidate | 15 |
 //! | any other | the longer threshold, counted at most from the upgrade | 11 |
 //! | with a mode, a manual opening, or an opening without an end | never | |
 //!
@@ -30,13 +30,13 @@ const USES_PER_THRESHOLD: u64 = 1000;
 const CROWDED_USE_INTERVAL_MS: u64 = 5000;
 
 /// The place for a new circuit.
-pub(super) enum Room {
+pub(super) enum Slot {
     /// No circuit must leave.
     Free,
     /// That of a circuit which is idle beyond its threshold.
     Idle(CircuitId),
-    /// That of a circuit which the leader has offered.
-    Offered(CircuitId),
+    /// That of a circuit which the leader has chosen for eviction.
+    Candidate(CircuitId),
 }
 
 impl Machine {
@@ -154,16 +154,16 @@ impl Machine {
             .transpose()
     }
 
-    /// As [`Machine::check_circuit_limit`], and an offered circuit can give its place too.
-    pub(super) fn check_room(&self, caller: &Caller, now: ClusterTime) -> Result<Room, Refusal> {
+    /// As [`Machine::check_circuit_limit`], and an eviction candidate can give its place too.
+    pub(super) fn check_room(&self, caller: &Caller, now: ClusterTime) -> Result<Slot, Refusal> {
         match self.check_circuit_limit(now) {
-            Ok(idle) => Ok(idle.map_or(Room::Free, Room::Idle)),
-            Err(full) => self.offered_to(caller).map(Room::Offered).ok_or(full),
+            Ok(idle) => Ok(idle.map_or(Slot::Free, Slot::Idle)),
+            Err(full) => self.candidate_for(caller).map(Slot::Candidate).ok_or(full),
         }
     }
 
     /// As [`Machine::check_room`], with the same result on all nodes.
-    pub(super) fn find_room(&mut self, caller: &Caller) -> Result<Room, Refusal> {
+    pub(super) fn find_slot(&mut self, caller: &Caller) -> Result<Slot, Refusal> {
         if matches!(self.check_circuit_limit(self.state.time), Ok(None)) && self.is_full() {
             self.circuits.build_idle_index();
         }

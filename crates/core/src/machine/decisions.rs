@@ -60,7 +60,7 @@ pub struct ControlledCircuit<'a> {
     /// Whether clients obey a mode in place of the decisions.
     pub has_mode: bool,
     /// Whether the feature level has the incidents of lost calls and of wrong requests.
-    pub pages_for_harm: bool,
+    pub has_incidents_while_closed: bool,
     /// What its status says about unanswered calls.
     pub no_answers: Option<NoAnswers>,
     /// Whether its outage goes on until a success: see [`Shed::needs_success`].
@@ -134,7 +134,7 @@ impl Machine {
             incident: circuit.ongoing_incident().map(|ongoing| &ongoing.at_start),
             describes_incidents: self.state.feature_level.describes_incidents(),
             has_mode: circuit.mode_setting().is_some(),
-            pages_for_harm: self.state.feature_level.pages_for_harm(),
+            has_incidents_while_closed: self.state.feature_level.has_incidents_while_closed(),
             no_answers: fleet.no_answers.as_deref().copied(),
             needs_success: fleet.needs_success && fleet.outage.is_some(),
             is_throttled: self.state.feature_level.ends_throttling() && circuit.is_throttled(),

@@ -65,7 +65,7 @@ impl<'a> CircuitHealth<'a> {
         if let Some(portion) = portion {
             (shedding.share_ppm, client_rate) = (portion.share_ppm, portion.client_rate);
         }
-        let is_down = self.0.has_trickle();
+        let is_down = self.0.has_probe_traffic();
         let is_of_incident = |at: ClusterTime| at.plus_ms(BEFORE_INCIDENT_MS) >= shedding.since;
         let usual_ms = match is_down {
             true => shedding.stop_retry_after_ms(now),

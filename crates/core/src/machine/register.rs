@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use super::Machine;
-use super::cleanup::Room;
+use super::cleanup::Slot;
 use super::layers::deployments::with_operator_values;
 use super::layers::kept_settings::FirstSettings;
 use crate::circuit::policy_source::PolicySource;
@@ -69,7 +69,7 @@ impl Machine {
         declarer: Option<Declarer>,
     ) -> Result<CircuitId, Refusal> {
         self.check_token_limit(&register.caller)?;
-        let room = self.find_room(&register.caller)?;
+        let room = self.find_slot(&register.caller)?;
         self.finish_bulks_for(&register.name);
         let kept = self.state.kept.get(&register.name).cloned();
         let mut kept = kept.unwrap_or_default();
@@ -89,9 +89,9 @@ impl Machine {
         self.check_overrides(profile, &Policy::default(), &register.policy)?;
         self.state.kept.remove(&register.name);
         match room {
-            Room::Free => {}
-            Room::Idle(id) => self.remove_unused(id),
-            Room::Offered(id) => self.give_up(id),
+            Slot::Free => {}
+            Slot::Idle(id) => self.remove_unused(id),
+            Slot::Candidate(id) => self.evict(id),
         }
         if self.circuits.is_empty() {
             self.state.sweeps.oldest_circuit_activity = self.state.time;
@@ -117,7 +117,7 @@ impl Machine {
         };
         self.events().record(event, Some(&mut circuit));
         let id = self.circuits.insert(circuit);
-        if self.state.feature_level.offers_circuits() {
+        if self.state.feature_level.evicts_circuits() {
             self.state.services.insert(id, register.caller.service());
         }
         self.changed.push(id);

@@ -35,7 +35,7 @@ pub struct Signs {
     pub mode: Mode,
     /// The state that clients obey.
     pub state: StateName,
-    /// Whether an adaptive circuit admits only a trickle, or has had no success since it did.
+    /// Whether an adaptive circuit admits only probe traffic, or has had no success since it did.
     pub is_stopped: bool,
     /// Whether it has a shedding or a ramp.
     pub is_limited: bool,

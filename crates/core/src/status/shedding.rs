@@ -3,8 +3,8 @@
 //!
 //! An open circuit rejects all calls, which is too much for a dependency that is only overloaded.
 //! If the fleet wants 1,000 calls a second and the dependency can answer 400, a *limit* lets about
-//! 400 pass. If the dependency is down, a *stop* lets only a *trickle* of calls pass, which looks
-//! for the recovery. The controller (`brama-controller`) chooses the numbers, and this module has the
+//! 400 pass. If the dependency is down, a *stop* lets only *probe traffic* pass, which looks for
+//! the recovery. The controller (`brama-controller`) chooses the numbers, and this module has the
 //! types that show them.
 
 use std::sync::Arc;
@@ -22,7 +22,8 @@ pub const RETRY_AFTER_MS: u64 = 100;
 /// That time under a limit is `min(EXCESS * sqrt(rejected / admitted), LONGEST)`.
 const EXCESS_RETRY_MS: f64 = 700.0;
 const LONGEST_LIMIT_RETRY_MS: u64 = 5000;
-/// That time during a stop is `min(FIRST + age / 4, LONGEST)`, like the pauses of the trickle.
+/// That time during a stop is `min(FIRST + age / 4, LONGEST)`, like the pauses of the probe
+/// traffic.
 const FIRST_STOP_RETRY_MS: u64 = 1000;
 const LONGEST_STOP_RETRY_MS: u64 = 5000;
 /// The calls of a backlog return at this part of the rate that passes. They come at random times
@@ -32,7 +33,7 @@ const BACKLOG_LOAD: f64 = 0.75;
 const BACKLOG_FACTOR: u64 = 30;
 const LONGEST_BACKLOG_MS: u64 = 50_000;
 /// If all calls are throttled, the advice is `min(rest of the stated time, LONGEST) + MARGIN`. The
-/// margin lets a call of the trickle end the stop first.
+/// margin lets a call of the probe traffic end the stop first.
 const LONGEST_STATED_MS: u64 = 60_000;
 const STATED_MARGIN_MS: u64 = 1000;
 /// With `adaptive`, a client that decides alone probes at least this often, in milliseconds.
@@ -94,7 +95,7 @@ impl Shedding {
         })
     }
 
-    /// The time without a call after which the trickle of a stop is overdue, in milliseconds.
+    /// The time without a call after which the probe traffic of a stop is overdue, in milliseconds.
     pub fn stop_retry_after_ms(&self, now: ClusterTime) -> u64 {
         (FIRST_STOP_RETRY_MS + self.since.ms_until(now) / 4).min(LONGEST_STOP_RETRY_MS)
     }
@@ -110,7 +111,7 @@ pub(crate) fn stated_retry_after_ms(retry_at: ClusterTime, now: ClusterTime) -> 
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Rejection {
-    /// Whether the fleet is stopped, so that only a trickle passes.
+    /// Whether the fleet is stopped, so that only probe traffic passes.
     pub is_down: bool,
     /// After how many milliseconds to try again.
     pub retry_after_ms: u64,

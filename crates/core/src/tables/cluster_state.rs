@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::Tokens;
 use crate::circuit::Circuit;
 use crate::command::Bootstrap;
-use crate::command::offer::Offer;
+use crate::command::eviction::EvictionCandidates;
 use crate::event::event_log::EventLog;
 use crate::feature_level::FeatureLevel;
 use crate::limits::Limits;
@@ -42,8 +42,8 @@ pub(crate) struct ClusterState {
     pub(crate) kept: KeptTable,
     pub(crate) answers: AnswersTable,
     pub(crate) services: ServiceTable,
-    /// What is left of the last offer.
-    pub(crate) offer: Arc<Offer>,
+    /// What is left of the last list of candidates.
+    pub(crate) candidates: Arc<EvictionCandidates>,
     pub(crate) stalls: Arc<Stalls>,
     pub(crate) tokens: Arc<Tokens>,
     pub(crate) webhooks: Webhooks,

@@ -5,7 +5,7 @@ use crate::command::{Caller, Command, Configure, Register, SetLimits};
 use crate::controller::decision::{Action, Decision, MAX_CLIENTS};
 use crate::controller::memory::MAX_VICTIMS;
 use crate::layers::deployment::MAX_RELEASES;
-use crate::limits::{Limits, MAX_CALLER_BYTES, MAX_FIRE, MAX_OFFERED};
+use crate::limits::{Limits, MAX_CALLER_BYTES, MAX_EVICTION_CANDIDATES, MAX_FIRE};
 use crate::policy::{AddedOption, EffectivePolicy, GlobalOptions, Policy, PolicyOption};
 use crate::validation::check_reason;
 
@@ -55,10 +55,10 @@ pub(crate) fn validate(command: &Command) -> Result<(), Refusal> {
         Command::Fire { due, .. } => validate_length("due", due.len(), MAX_FIRE),
         Command::Decide { decisions, .. } => validate_decisions(decisions),
         Command::RaiseFeatureLevel { .. } | Command::Resume { .. } => Ok(()),
-        Command::Offer(offer) => {
-            validate_length("circuits", offer.circuits.len(), MAX_OFFERED)?;
-            validate_length("crowding", offer.crowding.len(), MAX_OFFERED)?;
-            (offer.crowding.iter()).try_for_each(|service| check_length("crowding", service))
+        Command::SetEvictionCandidates(candidates) => {
+            validate_length("circuits", candidates.circuits.len(), MAX_EVICTION_CANDIDATES)?;
+            validate_length("crowding", candidates.crowding.len(), MAX_EVICTION_CANDIDATES)?;
+            (candidates.crowding.iter()).try_for_each(|service| check_length("crowding", service))
         }
         Command::SetMode(set_mode) => set_mode.validate(),
         Command::Bulk(bulk) => bulk.validate(),

@@ -168,7 +168,7 @@ scripts! {
     a_class_stops_a_client_by_its_own_limit
     a_dead_dependency_gets_three_probes
     a_doubtful_probe_prolongs_no_outage
-    a_full_table_gives_up_offered_circuits
+    a_full_table_evicts_candidates
     a_mode_or_a_reset_ends_all_stops
     acquire
     adaptive

@@ -6,7 +6,7 @@ use std::time::Duration;
 use brama_core::access::{Credential, Rights};
 use brama_core::circuit::StateName;
 use brama_core::command::bulk::{Bulk, BulkAction};
-use brama_core::command::offer::Offer;
+use brama_core::command::eviction::EvictionCandidates;
 use brama_core::command::query::ListQuery;
 use brama_core::command::{
     Bootstrap, Caller, CircuitId, Configure, CreateToken, Due, PermitId, PutProfile, RecordAction,
@@ -76,7 +76,7 @@ fn sample_machine_with(level: FeatureLevel, random: u64, change: impl Fn(Command
             register("merged", ignoring("404")),
             configure(Some("merged"), ignoring("KeyError")),
             session_report(14, 1, vec![item("merged", "F")]),
-            Command::Offer(Box::new(Offer {
+            Command::SetEvictionCandidates(Box::new(EvictionCandidates {
                 chosen_at: START,
                 circuits: [CircuitId(1)].into(),
                 crowding: vec!["crawler".into()],

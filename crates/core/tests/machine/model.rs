@@ -36,7 +36,7 @@ proptest! {
     }
 
     #[test]
-    fn offers_agree_with_the_reference_model(operations in operation::full_table(80)) {
+    fn eviction_agrees_with_the_reference_model(operations in operation::full_table(80)) {
         compare_with_restarts(FeatureLevel::NEWEST, &operations)?;
     }
 
@@ -274,7 +274,7 @@ fn the_operations_reach_every_rule_for_sheddings() {
 }
 
 #[test]
-fn the_operations_reach_every_rule_for_offers() {
+fn the_operations_reach_every_rule_for_eviction() {
     let rules = [
         "a place is reserved",
         "an offered circuit gives its place",

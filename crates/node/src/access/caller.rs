@@ -281,7 +281,7 @@ impl Caller {
             | Command::Fire { .. }
             | Command::Decide { .. }
             | Command::Resume { .. }
-            | Command::Offer(_)
+            | Command::SetEvictionCandidates(_)
             | Command::RaiseFeatureLevel { .. } => check_whole("the cluster"),
         }
     }

@@ -240,12 +240,12 @@ mod tests {
     use super::*;
 
     /// Notes how many grants the table has at the moment of a revocation.
-    struct Witness {
+    struct GrantCounter {
         table: ArcSwap<Table>,
         grants: OnceLock<usize>,
     }
 
-    impl Wake for Witness {
+    impl Wake for GrantCounter {
         fn wake(self: Arc<Self>) {
             self.grants.get_or_init(|| self.table.load().grants.len());
         }
@@ -266,11 +266,11 @@ mod tests {
             ..Table::default()
         };
         let [old, kept] = ["old", "kept"].map(|name| Arc::new(Grant::new(name, Rights::ALL)));
-        let witness = Arc::new(Witness {
+        let counter = Arc::new(GrantCounter {
             table: ArcSwap::from_pointee(table_of(&[("old", &old), ("kept", &kept)])),
             grants: OnceLock::new(),
         });
-        let waker = Waker::from(witness.clone());
+        let waker = Waker::from(counter.clone());
         let mut revoked = pin!(old.revoked.cancelled());
         assert!(
             revoked
@@ -279,9 +279,9 @@ mod tests {
                 .is_pending()
         );
 
-        table_of(&[("kept", &kept)]).replace(&witness.table);
-        assert_eq!(witness.grants.get(), Some(&2));
-        assert_eq!(witness.table.load().grants.len(), 1);
+        table_of(&[("kept", &kept)]).replace(&counter.table);
+        assert_eq!(counter.grants.get(), Some(&2));
+        assert_eq!(counter.table.load().grants.len(), 1);
         assert!(!old.is_valid() && kept.is_valid());
     }
 }

@@ -7,7 +7,7 @@ use brama_proto::v1;
 
 use super::Api;
 use crate::security::expiring_tokens::expiring_tokens;
-use crate::tasks::room;
+use crate::tasks::eviction;
 
 impl Api {
     /// Without a majority this lists no webhooks, because their state can be out of date.
@@ -30,7 +30,7 @@ impl Api {
             .chain(webhooks)
             .chain(backup)
             .chain(tokens)
-            .chain(self.replica.read(room::problem))
+            .chain(self.replica.read(eviction::problem))
             .collect()
     }
 }

@@ -59,7 +59,7 @@ async fn all_nodes_name_the_crawler_and_the_outage_of_another_service_is_an_inci
 
     let replica = cluster.node(0).replica();
     until("an offer", async || {
-        replica.read(|machine| machine.offered_count() > 0)
+        replica.read(|machine| machine.eviction_candidate_count() > 0)
     })
     .await;
     call(first, "crawler", &hosts(40..500), &["success"]).await;

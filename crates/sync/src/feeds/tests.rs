@@ -8,12 +8,13 @@
 //! - **A new limit of an adaptive circuit reaches the streams**, although it has no event.
 //! - **A sample stands for the right number of calls.** At a share of 0.25, it stands for 1 / 0.25
 //!   = 4 calls.
-//! - **A circuit without failures becomes [*calm*](crate::calm).** It then asks for no samples,
-//!   which its views show as the tiny share [`MIN_SHARE`]. A failure ends the calm for ten seconds.
+//! - **A circuit without failures gets [reduced sampling](crate::reduced_sampling).** It then asks
+//!   for no samples, which its views show as the tiny share [`MIN_SHARE`]. A failure restores full
+//!   sampling for ten seconds.
 //!
 //! [`crowds`] uses the same helpers for circuits with many clients.
 
-mod crowds;
+mod many_clients;
 
 use brama_core::command::{Register, SessionStamp};
 use brama_core::controller::decision::{Action, Decision, Shed};
@@ -207,7 +208,7 @@ fn a_sample_stands_for_the_share_that_its_client_states() {
 }
 
 /// One circuit with a stream for each of its clients. The first client has made successful calls
-/// for two seconds, which is enough for the circuit to become calm.
+/// for two seconds, which is enough for the circuit to have reduced sampling.
 struct Busy {
     node: Node,
     feeds: Feeds,
@@ -259,8 +260,8 @@ impl Busy {
         }
     }
 
-    /// Sends the pending views. Returns how many streams got the view of a calm circuit, and how
-    /// many got a view that asks for samples.
+    /// Sends the pending views. Returns how many streams got the view of a circuit with reduced
+    /// sampling, and how many got a view that asks for samples.
     fn told(&mut self) -> (usize, usize) {
         let changes = |id: &StreamId| self.feeds.take_changes(*id, &self.node, false, self.now).views;
         let reports = self
@@ -268,10 +269,15 @@ impl Busy {
             .iter()
             .flat_map(changes)
             .filter_map(|view| view.report);
-        let (calm, sampling): (Vec<_>, Vec<_>) = reports.partition(|report| report.share == Some(MIN_SHARE));
-        // A calm view asks for each failure at once, and counts no quick series of them as samples.
-        assert!(calm.iter().all(|report| report.failures && report.burst_ms == 0));
-        (calm.len(), sampling.len())
+        let (reduced, sampling): (Vec<_>, Vec<_>) =
+            reports.partition(|report| report.share == Some(MIN_SHARE));
+        // Such a view asks for each failure at once, and counts no quick series of them as samples.
+        assert!(
+            reduced
+                .iter()
+                .all(|report| report.failures && report.burst_ms == 0)
+        );
+        (reduced.len(), sampling.len())
     }
 }
 
@@ -289,16 +295,16 @@ fn failure() -> ReportBatch {
 }
 
 #[test]
-fn a_failure_ends_the_calm_for_ten_seconds() {
+fn a_failure_restores_full_sampling_for_ten_seconds() {
     let mut busy = Busy::new(plain_circuit(), 20);
     assert_eq!(busy.told(), (20, 0));
-    // A client without a stream could not learn in time that the calm has ended, so it keeps
-    // sampling.
+    // A client without a stream could not learn in time that reduced sampling has ended, so it
+    // keeps sampling.
     let without_stream = busy.feeds.context_without_stream(&busy.node, &name());
-    assert!(!without_stream.is_calm && without_stream.sampling.share == 1.0);
+    assert!(!without_stream.is_reduced && without_stream.sampling.share == 1.0);
 
-    // A client can count a quick series of failures, a *burst*, as samples. The circuit was calm,
-    // so the node must remove them from the samples.
+    // A client can count a quick series of failures, a *burst*, as samples. The circuit had reduced
+    // sampling, so the node must remove them from the samples.
     let mut burst = failure();
     burst.items[0].details.as_mut().unwrap().consecutive = Some(Summary::of(Outcome::Failure));
     busy.feeds.count_calls(&busy.node, "1", &mut burst, 1.0, busy.now);
@@ -310,10 +316,10 @@ fn a_failure_ends_the_calm_for_ten_seconds() {
     assert_eq!(busy.told(), (20, 0));
 }
 
-/// With many streams, one in eight learns first that the calm has ended: 160 / 8 = 20. The other
-/// 140 follow after some calls of `fast_tick`.
+/// With many streams, one in eight learns first that reduced sampling has ended: 160 / 8 = 20. The
+/// other 140 follow after some calls of `fast_tick`.
 #[test]
-fn a_crowd_learns_in_two_steps_of_a_failure_on_another_node() {
+fn many_clients_learn_in_two_steps_of_a_failure_on_another_node() {
     let mut busy = Busy::new(plain_circuit(), 160);
     assert_eq!(busy.told(), (160, 0));
     busy.node.apply(Command::Report(failure()));
@@ -326,11 +332,11 @@ fn a_crowd_learns_in_two_steps_of_a_failure_on_another_node() {
     assert_eq!(busy.told(), (0, 140));
 }
 
-/// The cases that prevent a calm are, in order: a recent failure, an adaptive circuit with too few
-/// streams, rules from before feature level 9, a policy that opens at the first failure, too few
-/// clients, and too many streams to tell quickly that the calm has ended.
+/// The cases that prevent reduced sampling are, in order: a recent failure, an adaptive circuit
+/// with too few streams, rules from before feature level 9, a policy that opens at the first
+/// failure, too few clients, and too many streams to tell quickly that reduced sampling has ended.
 #[test]
-fn a_circuit_is_calm_only_if_it_needs_no_samples_and_can_begin_them_soon() {
+fn sampling_is_reduced_only_if_it_needs_no_samples_and_can_begin_them_soon() {
     let mut has_failed = plain_circuit();
     has_failed.apply(Command::Report(failure()));
     for (node, streams) in [

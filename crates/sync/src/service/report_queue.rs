@@ -25,7 +25,7 @@ const RESERVED: usize = CAPACITY * 3 / 4;
 /// is proposed alone, after the delayed ones: a group has the earliest deadline of its reports.
 const MIN_TIME: Duration = Duration::from_secs(1);
 
-pub type Answer = Result<(Reply, Applied), ProposeError>;
+pub(crate) type Answer = Result<(Reply, Applied), ProposeError>;
 
 /// The channel for a report's answer and `due_at`, and the report's room in the queue.
 type Caller = (oneshot::Sender<(Answer, Instant)>, OwnedSemaphorePermit);
@@ -34,21 +34,21 @@ pub(super) struct ReportQueue {
     sender: mpsc::Sender<Queued<Caller>>,
     room: Arc<Semaphore>,
     /// The signal to delay the waiting quiet reports no longer than others.
-    pub(super) hurry: Arc<Signal>,
+    pub(super) flush_early: Arc<Signal>,
 }
 
 impl ReportQueue {
     /// Returns the queue, and the task that proposes its reports.
     pub(super) fn new(replica: Replica) -> (Self, impl Future<Output = ()>) {
         let (sender, receiver) = mpsc::channel(CAPACITY);
-        let hurry = Arc::new(Signal::default());
+        let flush_early = Arc::new(Signal::default());
         (
             Self {
                 sender,
                 room: Arc::new(Semaphore::new(CAPACITY)),
-                hurry: hurry.clone(),
+                flush_early: flush_early.clone(),
             },
-            async move { run(receiver, &hurry.0, |group| propose(&replica, group)).await },
+            async move { run(receiver, &flush_early.0, |group| propose(&replica, group)).await },
         )
     }
 
@@ -92,7 +92,7 @@ impl ReportQueue {
 /// Passes groups of reports to `propose`, in the order in which the reports came.
 async fn run<F: Future<Output = ()>>(
     mut queue: mpsc::Receiver<Queued<Caller>>,
-    hurry: &Notify,
+    flush_early: &Notify,
     propose: impl Fn(Vec<Queued<Caller>>) -> F,
 ) {
     let mut in_flight = FuturesUnordered::new();
@@ -114,7 +114,7 @@ async fn run<F: Future<Output = ()>>(
                 delayed.get_or_insert_with(|| Group::new(report.delay, now)).add(queued, now);
             }
             // This branch follows the queue's, so that it also concerns the queued reports.
-            () = hurry.notified() => delayed.iter_mut().for_each(Group::hurry),
+            () = flush_early.notified() => delayed.iter_mut().for_each(Group::flush_early),
         }
         let now = Instant::now();
         match delayed.take_if(|group| group.proposes_at <= now) {
@@ -159,8 +159,15 @@ mod tests {
     fn queue() -> (ReportQueue, mpsc::Receiver<Queued<Caller>>) {
         let (sender, receiver) = mpsc::channel(CAPACITY);
         let room = Arc::new(Semaphore::new(CAPACITY));
-        let hurry = Arc::default();
-        (ReportQueue { sender, room, hurry }, receiver)
+        let flush_early = Arc::default();
+        (
+            ReportQueue {
+                sender,
+                room,
+                flush_early,
+            },
+            receiver,
+        )
     }
 
     fn report(priority: Priority, time: Duration, delay: Duration) -> Report {
@@ -220,9 +227,9 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn an_aligned_delay_ends_at_once_for_a_run_but_not_for_a_crowd() {
+    async fn an_aligned_delay_ends_at_once_for_a_run_but_not_for_many_clients() {
         for (failure_ms, expected) in [(20, 20), (1000, 100)] {
-            let crowd = |ms, queue: &ReportQueue| {
+            let counts = |ms, queue: &ReportQueue| {
                 for _ in (0..50).filter(|_| ms == 0) {
                     let report = report(Priority::Sampled, 2 * MIN_TIME, Duration::from_millis(100));
                     queue
@@ -233,11 +240,11 @@ mod tests {
                         .now_or_never();
                 }
                 if ms == failure_ms {
-                    queue.hurry.0.notify_one();
+                    queue.flush_early.0.notify_one();
                 }
                 None
             };
-            assert_eq!(first_proposal_ms(crowd).await, expected);
+            assert_eq!(first_proposal_ms(counts).await, expected);
         }
     }
 
@@ -257,7 +264,7 @@ mod tests {
         };
         tokio::select! {
             time = times.recv() => time.unwrap(),
-            () = run(receiver, &queue.hurry.0, async |_| proposed.send(began.elapsed().as_millis()).unwrap()) => 0,
+            () = run(receiver, &queue.flush_early.0, async |_| proposed.send(began.elapsed().as_millis()).unwrap()) => 0,
             never = clients => never,
         }
     }
@@ -274,7 +281,7 @@ mod tests {
             first_proposal_ms(at_100(Some((Priority::Urgent, true)))).await,
             100
         );
-        let with_crowd = |_, queue: &ReportQueue| {
+        let with_many = |_, queue: &ReportQueue| {
             for _ in 0..4 {
                 let report = report(Priority::Sampled, 2 * MIN_TIME, Duration::from_millis(50));
                 queue
@@ -286,11 +293,11 @@ mod tests {
             }
             quiet
         };
-        assert_eq!(first_proposal_ms(with_crowd).await, 60);
+        assert_eq!(first_proposal_ms(with_many).await, 60);
         for (failure_ms, expected) in [(20, 50), (100, 100)] {
             let with_failure = |ms, queue: &ReportQueue| {
                 if ms == failure_ms {
-                    queue.hurry.0.notify_one();
+                    queue.flush_early.0.notify_one();
                 }
                 quiet
             };

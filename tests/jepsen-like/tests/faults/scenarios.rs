@@ -76,7 +76,7 @@ tests! {
     the_membership_changes_while_nodes_die: "churn --rounds 1 --seed 1",
     streams_of_a_leader_that_stops_continue_on_other_nodes: "drain --streams 200",
     malformed_input_does_no_harm: "hostile --seconds 8 --seed 1",
-    thousands_of_subscribers_do_not_delay_a_watcher: "crowd --subscribers 500 --circuits 1000",
+    thousands_of_subscribers_do_not_delay_a_watcher: "many-subscribers --subscribers 500 --circuits 1000",
     nodes_with_little_cpu_time_keep_their_leader: "starved --seconds 12 --percent 5",
     clients_work_while_the_cluster_is_dead_slow_or_flapping: "unreachable --seconds 4 --seed 1",
     open_periods_end_on_time_while_the_log_is_idle: "idle --seconds 5",

@@ -1,4 +1,5 @@
-//! Chooses the clients to which a stop does not apply. An order of probes carries that choice.
+//! Chooses the clients that may send all their calls during an outage. The choice is replicated as
+//! an order of probes.
 
 use std::cmp::Reverse;
 

@@ -1,7 +1,8 @@
-//! The search of a stop in which rejections cancel the admitted calls, as in a fan-out.
+//! Probes with whole clients instead of a share of all calls, for programs in which one rejected
+//! call cancels the admitted ones.
 //!
-//! A share of the calls would then complete no request. So in each *round*, a few clients make all
-//! their calls, until one of those calls ends.
+//! In such a fan-out, a share of the calls would never complete a request. So in each *round*, a
+//! few clients send all their calls, until one of those calls ends.
 
 use brama_core::controller::decision::MAX_CLIENTS;
 

@@ -1,4 +1,5 @@
-//! The clock of a search: a pause after each failure, and then steps that each double the search.
+//! Times the probing during an outage. It pauses after each failure, and then doubles the admitted
+//! calls step by step.
 
 use brama_core::ClusterTime;
 

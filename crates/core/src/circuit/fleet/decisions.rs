@@ -60,7 +60,7 @@ impl Circuit {
         // `OrderProbes` usually says which clients may probe first, so it needs a circuit that is
         // not closed. During a stop, the controller uses it for a closed circuit too. It then names
         // the clients that are exempt from the stop.
-        let takes_order = !is_closed || (rules.level.exempts_from_stops() && self.has_trickle());
+        let takes_order = !is_closed || (rules.level.exempts_from_stops() && self.has_probe_traffic());
         let fleet = self.controlled_mut()?;
         match (action, is_closed) {
             (

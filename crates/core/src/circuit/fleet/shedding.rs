@@ -3,7 +3,7 @@
 //! A circuit with the option `adaptive` usually does not open. It stays closed and *sheds* calls:
 //! its clients reject a part of them. Under a *limit*, they send about as many calls as an
 //! overloaded dependency can answer. In a *stop*, the dependency is down or refuses all calls, and
-//! only a *trickle* passes to look for the recovery.
+//! only a *probe traffic* passes to look for the recovery.
 //!
 //! The *controller* (`brama-controller`) is the part of the cluster that watches the calls of each
 //! client. It decides how many calls pass, and the state machine stores that decision as a
@@ -86,7 +86,7 @@ impl Circuit {
     }
 
     /// Whether the circuit has stopped its fleet, also underneath a mode.
-    pub(crate) fn has_trickle(&self) -> bool {
+    pub(crate) fn has_probe_traffic(&self) -> bool {
         match self.controlled() {
             Some(_) => self.shed().is_some_and(|shed| shed.is_stopped),
             None => self.shedding_8().is_some_and(|shedding| shedding.seems_stopped()),
@@ -102,7 +102,7 @@ impl Circuit {
         Signs {
             mode: self.mode(),
             state: self.shown_name(),
-            is_stopped: is_limited && (self.has_trickle() || awaits_success()),
+            is_stopped: is_limited && (self.has_probe_traffic() || awaits_success()),
             is_limited,
             is_failing: false,
         }

@@ -21,7 +21,7 @@ mod traffic;
 use serde::{Deserialize, Serialize};
 
 use self::episode::{Episode, Load, Phase};
-use self::evidence::{Fraction, Witnesses};
+use self::evidence::{Fraction, RecentClients};
 pub(crate) use self::traffic::CALL;
 use self::traffic::{Answers, Picks, Rate, scale};
 use crate::controller::decision::Shed;
@@ -33,9 +33,9 @@ use crate::types::time::{ClusterTime, OptionalTime};
 /// The fewest picked failures in a row that stop the fleet.
 const MIN_RUN: u64 = 10;
 /// The clients that reported picks last. All of them must fail for a stop of the fleet.
-const WITNESSES: usize = 5;
-/// A success of a witness counts for this long, in milliseconds.
-const WITNESS_MS: u64 = 1000;
+const RECENT_CLIENTS: usize = 5;
+/// A success of a recent client counts for this long, in milliseconds.
+const RECENT_CLIENT_MS: u64 = 1000;
 /// Busy clients are stopped one by one before they have enough picks. The fleet stops if no success
 /// follows within this time, in milliseconds.
 const ALARM_MS: u64 = 250;
@@ -51,7 +51,7 @@ const ALONE_MS: u64 = 60_000;
 const IDLE_MS: u64 = 30_000;
 /// After a reduction that has not helped, the next one waits for this long, in milliseconds. The
 /// time doubles up to three times.
-const FUTILE_MS: u64 = 30_000;
+const INEFFECTIVE_MS: u64 = 30_000;
 
 /// What an adaptive circuit knows of its fleet and its dependency.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -72,14 +72,14 @@ pub(crate) struct Adaptive {
     picked_failures: Fraction<64>,
     slow: Fraction<64>,
     run: Run,
-    witnesses: Witnesses,
-    voters: Witnesses,
+    recent_clients: RecentClients,
+    voters: RecentClients,
     last_client: u128,
     reported_at: ClusterTime,
     /// The last report of another client than `last_client`.
     other_reported_at: OptionalTime,
     /// The reductions in a row that have not helped, and when the next one may follow.
-    futile_reductions: u32,
+    ineffective_reductions: u32,
     reduces_from: ClusterTime,
     episode: Option<Episode>,
 }
@@ -193,14 +193,14 @@ impl Adaptive {
         if let Some(episode) = &mut self.episode {
             match episode.phase {
                 Phase::Stopped { .. } => {
-                    episode.trickle(outcomes.client, outcomes.ended, load);
+                    episode.probe_traffic(outcomes.client, outcomes.ended, load);
                     self.run.succeeded_at = now;
                     return None;
                 }
                 Phase::Reduced { .. } => {
                     if !episode.judge_reduction(self.slow.percent(), policy.slow_call_duration_ms, load) {
-                        self.reduces_from = now.plus_ms(FUTILE_MS << self.futile_reductions.min(3));
-                        self.futile_reductions = self.futile_reductions.saturating_add(1);
+                        self.reduces_from = now.plus_ms(INEFFECTIVE_MS << self.ineffective_reductions.min(3));
+                        self.ineffective_reductions = self.ineffective_reductions.saturating_add(1);
                     }
                 }
                 Phase::Rising { .. } => episode.rise(picks.picked_successes, load),
@@ -224,7 +224,7 @@ impl Adaptive {
     pub(crate) fn check(&mut self, policy: &EffectivePolicy, now: ClusterTime) -> Option<Verdict> {
         if self.run.alarm_at.get().is_some_and(|at| at <= now) {
             self.run.alarm_at = OptionalTime::NONE;
-            if self.all_witnesses_fail(policy, now) {
+            if self.all_recent_clients_fail(policy, now) {
                 return Some(self.stop(now));
             }
         }
@@ -234,7 +234,7 @@ impl Adaptive {
 
     /// Admits all calls again. Returns how the episode has ended, if there was one.
     pub(crate) fn end_episode(&mut self) -> Option<Shedding> {
-        (self.run, self.witnesses) = Default::default();
+        (self.run, self.recent_clients) = Default::default();
         self.picked_demand = Rate::default();
         let last = self.episode.take()?.shedding();
         Some(Shedding {
@@ -323,8 +323,8 @@ impl Adaptive {
             self.run.alarm_at = OptionalTime::NONE;
         }
         if picks.picked() > 0 || is_sick {
-            let most = WITNESSES.max(policy.min_reporters as usize);
-            self.witnesses
+            let most = RECENT_CLIENTS.max(policy.min_reporters as usize);
+            self.recent_clients
                 .add(outcomes.client, trailing > 0 || is_sick, most, now);
         }
         if (trailing > 0 || is_sick) && self.run.began_at.get().is_none() {
@@ -355,11 +355,13 @@ impl Adaptive {
         };
         self.run.picks.picked_failures >= needed
             && self.episode.as_ref().is_none_or(are_many)
-            && self.all_witnesses_fail(policy, now)
+            && self.all_recent_clients_fail(policy, now)
     }
 
-    fn all_witnesses_fail(&self, policy: &EffectivePolicy, now: ClusterTime) -> bool {
-        let (failing, succeeding) = self.witnesses.count(self.run.succeeded_at, WITNESS_MS, now);
+    fn all_recent_clients_fail(&self, policy: &EffectivePolicy, now: ClusterTime) -> bool {
+        let (failing, succeeding) = self
+            .recent_clients
+            .count(self.run.succeeded_at, RECENT_CLIENT_MS, now);
         let needed = if self.is_alone(now) { 1 } else { 2 };
         succeeding == 0 && failing >= needed.max(policy.min_reporters as usize)
     }
@@ -378,10 +380,10 @@ impl Adaptive {
                 .before(run.succeeded_at, episode.restarted_at, 1000, 30);
             episode.stop(last, load);
             if episode.has_capacity() {
-                (self.futile_reductions, self.reduces_from) = (0, now);
+                (self.ineffective_reductions, self.reduces_from) = (0, now);
             }
         }
-        (self.witnesses, self.voters, self.slow) = Default::default();
+        (self.recent_clients, self.voters, self.slow) = Default::default();
         Verdict::Stopped
     }
 

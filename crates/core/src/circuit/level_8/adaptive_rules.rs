@@ -132,7 +132,7 @@ impl Circuit {
             effect.reason = reason.or(self.last_reason.as_ref()).cloned();
         }
         if verdict == Some(Verdict::Stopped) {
-            // The calls in flight become late, and stopped clients join the trickle.
+            // The calls in flight become late, and stopped clients join the probe traffic.
             effect.pause = None;
             self.generation += 1;
             if let Some(fleet) = self.fleet_8_mut() {

@@ -7,7 +7,7 @@
 //!   meanwhile, or make many calls. Its view then has a suspension, and it probes by itself: see
 //!   [`Stop`].
 //! - If a run reaches its limit while other clients make many calls, the circuit **waits** for
-//!   their outcomes. A success ends the run. The circuit opens when [`WITNESSES`] clients have
+//!   their outcomes. A success ends the run. The circuit opens when [`RECENT_CLIENTS`] clients have
 //!   failed, when the other clients fail too, or after [`MAX_WAIT_MS`].
 //! - After a probe has closed the circuit, quick failures arrive before slow successes. So the
 //!   circuit gets a **grace period**, in which only `retry_after` can open it. The length of that
@@ -34,9 +34,9 @@ use crate::types::time::{ClusterTime, OptionalTime};
 /// need the rest of half a second.
 const MAX_WAIT_MS: u64 = 450;
 /// Failures of this number of clients in a row open the circuit without a longer wait.
-const WITNESSES: usize = 5;
+const RECENT_CLIENTS: usize = 5;
 /// A small fleet reports failures at once, and successes when the node asks for them. That takes up
-/// to this long, in milliseconds, and until then witnesses prove nothing.
+/// to this long, in milliseconds, and until then recent clients prove nothing.
 const ASK_MS: u64 = 50;
 /// After a probe of this length, in milliseconds, the window begins again with the end of the grace
 /// period.
@@ -258,7 +258,7 @@ impl Circuit {
             *picked
         };
         if counted.successes > 0 {
-            fleet.witnesses.clear();
+            fleet.recent_clients.clear();
             fleet.wait = None;
             if counted.trailing_failures == 0 && own.failures == 0 && id != WITHOUT_SESSION {
                 fleet.successes = fleet.successes.wrapping_add(1);
@@ -266,7 +266,7 @@ impl Circuit {
         }
         // A client reports the end of its own run at once, so it is no random sample of the fleet.
         if counted.trailing_failures > 0 && !stops && !is_stopped {
-            fleet.add_witness(id, now);
+            fleet.add_recent_client(id, now);
         }
         if stops && !own.others_succeeded {
             // All its failures count. Otherwise a total outage could stop each client of a large
@@ -302,7 +302,7 @@ impl Circuit {
         let latest = began_at.plus_ms(MAX_WAIT_MS);
         let ends_at = if !counted.others_are_busy {
             now
-        } else if fleet.witnesses.len() < WITNESSES {
+        } else if fleet.recent_clients.len() < RECENT_CLIENTS {
             latest
         } else if input.has_samples() {
             now
@@ -371,12 +371,12 @@ impl Circuit {
 }
 
 impl Fleet {
-    fn add_witness(&mut self, client: u128, now: ClusterTime) {
-        if self.witnesses.is_empty() {
+    fn add_recent_client(&mut self, client: u128, now: ClusterTime) {
+        if self.recent_clients.is_empty() {
             self.run_began_at = now;
         }
-        if self.witnesses.len() < WITNESSES && !self.witnesses.contains(&client) {
-            self.witnesses.push(client);
+        if self.recent_clients.len() < RECENT_CLIENTS && !self.recent_clients.contains(&client) {
+            self.recent_clients.push(client);
         }
     }
 }

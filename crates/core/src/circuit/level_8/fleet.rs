@@ -37,7 +37,7 @@ pub(crate) struct Fleet {
     pub(crate) own_runs: OwnRuns,
     pub(crate) stops: Stops,
     /// The clients with failures since the last success, apart from stopped ones.
-    pub(crate) witnesses: Vec<u128>,
+    pub(crate) recent_clients: Vec<u128>,
     /// When the first of them reported.
     pub(crate) run_began_at: ClusterTime,
     pub(crate) wait: Option<Wait>,
@@ -147,7 +147,7 @@ impl Fleet {
     pub(crate) fn end_generation(&mut self) {
         self.own_runs = OwnRuns::default();
         self.stops = Stops::default();
-        self.witnesses.clear();
+        self.recent_clients.clear();
         (self.wait, self.grace) = (None, None);
     }
 
@@ -157,7 +157,7 @@ impl Fleet {
         let sizes = [
             self.own_runs.len(),
             self.stops.len(),
-            self.witnesses.len(),
+            self.recent_clients.len(),
             self.doubts.len(),
         ];
         [

@@ -1,7 +1,7 @@
 //! Values that feature level 14 has added.
 
 use super::{TIME, name};
-use crate::command::offer::Offer;
+use crate::command::eviction::EvictionCandidates;
 use crate::command::{
     Batch, Bootstrap, Caller, Command, Configure, Declare, Register, ReportBatch, ReportItem, SessionStamp,
 };
@@ -152,7 +152,7 @@ pub(super) fn batch() -> Batch {
                 term: 7,
                 decisions: vec![incident, divided_limit()],
             },
-            Command::Offer(Box::new(Offer {
+            Command::SetEvictionCandidates(Box::new(EvictionCandidates {
                 chosen_at: TIME,
                 circuits: [CircuitId(1)].into(),
                 crowding: vec!["shop".into()],
@@ -162,8 +162,8 @@ pub(super) fn batch() -> Batch {
     }
 }
 
-/// A state with a lineage and an offer, and with a circuit that has a service, rules of classes
-/// from two layers, and has got a 4xx. Another circuit has a divided limit.
+/// A state with a lineage and a list of candidates, and with a circuit that has a service, rules of
+/// classes from two layers, and has got a 4xx. Another circuit has a divided limit.
 pub(super) fn snapshot() -> Vec<u8> {
     let mut machine = Machine::new();
     assert!(machine.apply(7, &batch()).iter().all(Result::is_ok));

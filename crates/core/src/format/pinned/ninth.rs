@@ -134,7 +134,7 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
         rate: 310.0,
         is_stopped: true,
         client_rate: if level.has_shed_details() { 31.0 } else { 0.0 },
-        needs_success: level.pages_for_harm(),
+        needs_success: level.has_incidents_while_closed(),
         division: None,
         retry_at: level.follows_throttling().then_some(TIME),
         wait: level.has_shed_details().then_some(LimitWait {

@@ -1,6 +1,6 @@
 //! The commands of scripts.
 
-use brama_core::command::offer::Offer;
+use brama_core::command::eviction::EvictionCandidates;
 use brama_core::command::query::ListQuery;
 use brama_core::command::{
     Bootstrap, CircuitId, ClusterId, Configure, Due, IfExists, Register, Registrant, ReportBatch, ReportItem,
@@ -67,7 +67,7 @@ pub(crate) fn run(script: &mut Script, command: &str, arguments: &mut Arguments<
         "division" => decisions::divided(script, arguments),
         "admits" => decisions::admits(script, arguments),
         "incident" => decisions::incident(script, arguments),
-        "offer" => offer(script, arguments),
+        "offer" => candidates(script, arguments),
         "largest_service" => Ok(format!("{:?}", script.machine.largest_service())),
         "kept" => Ok(kept(script)),
         "resume" => match script.machine.resumption(script.now(), false) {
@@ -125,18 +125,18 @@ fn many(script: &mut Script, arguments: &mut Arguments<'_>) -> Result<String> {
 }
 
 /// `offer a b crowding=crawler reserved=1`: the leader has chosen these circuits now.
-fn offer(script: &mut Script, arguments: &mut Arguments<'_>) -> Result<String> {
-    let mut offer = Offer {
+fn candidates(script: &mut Script, arguments: &mut Arguments<'_>) -> Result<String> {
+    let mut candidates = EvictionCandidates {
         chosen_at: script.now(),
         crowding: arguments.text("crowding").map(Into::into).into_iter().collect(),
         reserved: arguments.number("reserved")?.unwrap_or(0),
-        ..Offer::default()
+        ..EvictionCandidates::default()
     };
     while let Some(circuit) = arguments.next() {
         let id = script.machine.circuit_id(&name(circuit));
-        offer.circuits.push_back(id.ok_or("not found")?);
+        candidates.circuits.push_back(id.ok_or("not found")?);
     }
-    script.apply(Command::Offer(offer.into()))
+    script.apply(Command::SetEvictionCandidates(candidates.into()))
 }
 
 /// `kept`: the settings of removed circuits.

@@ -62,7 +62,7 @@ pub(crate) enum Operation {
         this_generation: bool,
     },
     /// The leader names the circuits that a full table gives up, and one crowding service.
-    Offer {
+    SetEvictionCandidates {
         circuits: Vec<&'static str>,
         crowding: &'static str,
         reserved: u32,
@@ -246,9 +246,9 @@ pub(crate) fn all(max_len: usize) -> impl Strategy<Value = Vec<Operation>> {
 /// As [`all`], with offers and further registrations, so that the table is mostly full.
 pub(crate) fn full_table(max_len: usize) -> impl Strategy<Value = Vec<Operation>> {
     let circuits = subsequence(&NAMES[..], 0..=NAMES.len()).prop_shuffle();
-    let offer =
+    let candidates =
         (circuits, select(vec!["", "crawler"]), 0_u32..3).prop_map(|(circuits, crowding, reserved)| {
-            Operation::Offer {
+            Operation::SetEvictionCandidates {
                 circuits,
                 crowding,
                 reserved,
@@ -263,7 +263,7 @@ pub(crate) fn full_table(max_len: usize) -> impl Strategy<Value = Vec<Operation>
             knows_added_options: true,
         })
     });
-    let added = vec(prop_oneof![1 => offer, 3 => register], max_len);
+    let added = vec(prop_oneof![1 => candidates, 3 => register], max_len);
     (all(max_len), added).prop_map(|(operations, added)| {
         let pairs = operations.into_iter().zip(added);
         pairs.flat_map(<[Operation; 2]>::from).collect()

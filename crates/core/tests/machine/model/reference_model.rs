@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use brama_core::circuit::StateName;
 use brama_core::command::bulk::BulkStatus;
-use brama_core::command::offer::Offer;
+use brama_core::command::eviction::EvictionCandidates;
 use brama_core::command::query::{CircuitStatus, Totals};
 use brama_core::command::reply::{Admission, ItemReply};
 use brama_core::command::{CircuitId, Due, IfExists, PermitId};
@@ -69,7 +69,7 @@ pub(crate) struct ReferenceModel {
     pub(crate) global_revision: u64,
     pub(crate) profiles: Vec<ProfileStatus>,
     pub(crate) bulk_results: Vec<BulkStatus>,
-    pub(crate) offer: Offer,
+    pub(crate) candidates: EvictionCandidates,
     next_id: u64,
     highest_removed_generation: u64,
 }

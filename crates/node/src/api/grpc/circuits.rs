@@ -21,7 +21,7 @@ use v1::consistency::Level;
 
 use super::{open, pagination, read_frozen, report_stream, selector};
 use crate::api::warnings::session_id;
-use crate::api::{Api, trickle, unexpected};
+use crate::api::{Api, probe_traffic, unexpected};
 use crate::{access, errors};
 
 /// The longest time for which a rejection waits to be recorded as a use of its circuit.
@@ -249,7 +249,7 @@ impl Circuits for Api {
         let (conditions, now) = (self.monitor.conditions(), self.replica.now());
         let response = self.replica.read(|machine| {
             let (mut availability, circuit) = machine.available(&name, now).zip(machine.health(&name))?;
-            trickle::follow(&mut availability, circuit, now);
+            probe_traffic::follow(&mut availability, circuit, now);
             Some(v1::AvailableResponse {
                 header: self.header(machine.revision()),
                 condition: v1::Condition::from(conditions.of(circuit, now)).into(),

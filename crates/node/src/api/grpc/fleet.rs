@@ -333,7 +333,7 @@ impl Api {
         let session = convert::session(request.session.take()).map_err(errors::refusal)?;
         // The controller counts the successes of each service too, so it needs each name once.
         let is_unnamed = |machine: &Machine| {
-            machine.feature_level().pages_for_harm()
+            machine.feature_level().has_incidents_while_closed()
                 && session.is_some_and(|session| machine.service_of(session.id).is_none())
         };
         let client =

@@ -21,14 +21,14 @@ use crate::status::shedding::{ALL_CALLS, Shedding, SheddingCause};
 use crate::types::time::ClusterTime;
 
 /// The calls that pass while the fleet is stopped. A third of a second finds the first success.
-const TRICKLE: u64 = 3 * CALL;
+const PROBE_TRAFFIC: u64 = 3 * CALL;
 /// The rate of calls that pass while the fleet is stopped, if one client has most of the calls.
 /// That client may be sick.
-const UNEVEN_TRICKLE: u64 = 8 * CALL;
+const UNEVEN_PROBE_TRAFFIC: u64 = 8 * CALL;
 /// The rate of calls that pass at the start of a stop, so that a short disturbance costs little.
-const FIRST_TRICKLE: u64 = 20 * CALL;
-/// How long `FIRST_TRICKLE` applies, in milliseconds.
-const FIRST_TRICKLE_MS: u64 = 500;
+const FIRST_PROBE_TRAFFIC: u64 = 20 * CALL;
+/// How long `FIRST_PROBE_TRAFFIC` applies, in milliseconds.
+const FIRST_PROBE_TRAFFIC_MS: u64 = 500;
 /// With timeouts of up to two seconds, a queue drains within this time, in milliseconds. A longer
 /// stop has another cause than load, unless a queue has certainly grown.
 const DRAIN_MS: u64 = 6000;
@@ -54,7 +54,7 @@ const CALM_AFTER_OVERLOAD_MS: u64 = 15_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum Phase {
-    /// Only a trickle passes.
+    /// Only probe traffic passes.
     Stopped {
         /// What was allowed before. `None`: all calls.
         before: Option<u64>,
@@ -201,7 +201,7 @@ impl Episode {
             last: last.filter(|_| self.share_ppm == ALL_CALLS),
             failures: Majority::default(),
         };
-        self.enter(phase, self.within_trickle(FIRST_TRICKLE, load), load);
+        self.enter(phase, self.within_probe_traffic(FIRST_PROBE_TRAFFIC, load), load);
     }
 
     fn on_overload(&mut self, last: Period) {
@@ -213,8 +213,8 @@ impl Episode {
         self.overloads += 1;
     }
 
-    /// A trickle leaves room for a queue to drain, also if the fleet makes few calls.
-    fn within_trickle(&self, rate: u64, load: Load<'_>) -> u64 {
+    /// Probe traffic leaves room for a queue to drain, also if the fleet makes few calls.
+    fn within_probe_traffic(&self, rate: u64, load: Load<'_>) -> u64 {
         rate.min(load.demand / 5)
             .min(self.capacity.map_or(rate, |capacity| capacity / 3))
     }
@@ -238,11 +238,11 @@ impl Episode {
         (self.cause, self.capacity) = (SheddingCause::Overload, Some(capacity));
         // Slow calls show a queue, and only spare capacity drains it.
         let percent = if failed.is_some() { 90 } else { 60 };
-        self.enter(phase, scale(capacity, percent, 100).max(TRICKLE), load);
+        self.enter(phase, scale(capacity, percent, 100).max(PROBE_TRAFFIC), load);
     }
 
     /// Follows the calls of a client while the fleet is stopped.
-    pub(super) fn trickle(&mut self, client: u128, ended: &Summary, load: Load<'_>) {
+    pub(super) fn probe_traffic(&mut self, client: u128, ended: &Summary, load: Load<'_>) {
         let stopped_ms = self.phase_began_at.ms_until(load.now);
         match &mut self.phase {
             &mut Phase::Stopped { before, last, .. } if ended.successes > 0 => {
@@ -258,11 +258,11 @@ impl Episode {
         match self.phase {
             Phase::Stopped { failures, .. } => {
                 let rate = match self.phase_began_at.ms_until(load.now) {
-                    ..FIRST_TRICKLE_MS => FIRST_TRICKLE,
-                    _ if failures.exists() && !is_alone => UNEVEN_TRICKLE,
-                    _ => TRICKLE,
+                    ..FIRST_PROBE_TRAFFIC_MS => FIRST_PROBE_TRAFFIC,
+                    _ if failures.exists() && !is_alone => UNEVEN_PROBE_TRAFFIC,
+                    _ => PROBE_TRAFFIC,
                 };
-                self.allowed = self.within_trickle(rate, load);
+                self.allowed = self.within_probe_traffic(rate, load);
                 self.set_share(40, load.demand);
             }
             Phase::Calm => {}
@@ -274,7 +274,7 @@ impl Episode {
     /// Ends a stop after a success. See [`Phase::Stopped`] for the arguments.
     fn restart(&mut self, before: Option<u64>, last: Option<Period>, stopped_ms: u64, load: Load<'_>) {
         let is_first = std::mem::replace(&mut self.restarted_at, load.now) == ClusterTime::ZERO;
-        if stopped_ms <= FIRST_TRICKLE_MS && (self.capacity.is_none() || self.false_alarms == 0) {
+        if stopped_ms <= FIRST_PROBE_TRAFFIC_MS && (self.capacity.is_none() || self.false_alarms == 0) {
             self.false_alarms += 1;
             if before.is_none() {
                 self.forget_overload();
@@ -294,7 +294,7 @@ impl Episode {
         self.drain_ms = self.capacity.map_or(0, |_| stopped_ms);
         let allowed = match self.capacity {
             Some(capacity) => scale(capacity, 85, 100),
-            None if is_first => (load.demand / 3).max(FIRST_TRICKLE),
+            None if is_first => (load.demand / 3).max(FIRST_PROBE_TRAFFIC),
             None => load.demand / 4,
         };
         self.rise_from(allowed, load);

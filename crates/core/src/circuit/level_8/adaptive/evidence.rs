@@ -53,22 +53,22 @@ impl<const MEMORY: u64> Fraction<MEMORY> {
 
 /// How the last calls of the clients that reported last have ended, the newest at the end.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(super) struct Witnesses(Vec<Witness>);
+pub(super) struct RecentClients(Vec<RecentClient>);
 
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-struct Witness {
+struct RecentClient {
     client: u128,
     is_bad: bool,
     reported_at: ClusterTime,
 }
 
-impl Witnesses {
+impl RecentClients {
     /// `most`: how many clients it keeps.
     pub(super) fn add(&mut self, client: u128, is_bad: bool, most: usize, now: ClusterTime) {
-        self.0.retain(|witness| witness.client != client);
+        self.0.retain(|recent| recent.client != client);
         let excess = (self.0.len() + 1).saturating_sub(most).min(self.0.len());
         self.0.drain(..excess);
-        self.0.push(Witness {
+        self.0.push(RecentClient {
             client,
             is_bad,
             reported_at: now,
@@ -78,8 +78,8 @@ impl Witnesses {
     /// The clients whose calls were bad since `bad_from`, and those whose calls were good within
     /// the last `good_ms` milliseconds.
     pub(super) fn count(&self, bad_from: ClusterTime, good_ms: u64, now: ClusterTime) -> (usize, usize) {
-        let is_bad = |witness: &&Witness| witness.is_bad && witness.reported_at >= bad_from;
-        let is_good = |witness: &&Witness| !witness.is_bad && now <= witness.reported_at.plus_ms(good_ms);
+        let is_bad = |recent: &&RecentClient| recent.is_bad && recent.reported_at >= bad_from;
+        let is_good = |recent: &&RecentClient| !recent.is_bad && now <= recent.reported_at.plus_ms(good_ms);
         (
             self.0.iter().filter(is_bad).count(),
             self.0.iter().filter(is_good).count(),

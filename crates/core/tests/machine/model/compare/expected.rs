@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use brama_core::Metadata;
-use brama_core::command::offer::Offer;
+use brama_core::command::eviction::EvictionCandidates;
 use brama_core::command::reply::{Answer, BatchReply, ItemReply, Refusal, Reply};
 use brama_core::command::{CircuitId, Command, Configure, IfExists, Register, ReportItem, SessionStamp};
 use brama_core::event::{Cause, EventKind};
@@ -82,7 +82,7 @@ impl Pair {
                 };
                 (command, self.manual(circuit, |model, at| model.reset(at, reason)))
             }
-            Operation::Offer {
+            Operation::SetEvictionCandidates {
                 circuits,
                 crowding,
                 reserved,
@@ -90,13 +90,16 @@ impl Pair {
                 let found = circuits
                     .iter()
                     .filter_map(|circuit| self.model.find(&name(circuit)));
-                self.model.offer = Offer {
+                self.model.candidates = EvictionCandidates {
                     chosen_at: self.model.now,
                     circuits: found.map(|at| CircuitId(self.model.circuits[at].id)).collect(),
                     crowding: vec![(*crowding).into()],
                     reserved: *reserved,
                 };
-                (Command::Offer(self.model.offer.clone().into()), Ok(Reply::Done))
+                (
+                    Command::SetEvictionCandidates(self.model.candidates.clone().into()),
+                    Ok(Reply::Done),
+                )
             }
             Operation::Control(control) => self.control(control),
             other => unreachable!("{other:?} is no plain command"),
@@ -137,8 +140,8 @@ impl Pair {
         let is_full = self.model.circuits.len() as u64 >= MAX_CIRCUITS;
         let displaced = self.model.longest_idle().filter(|_| is_full);
         let created = found.is_none();
-        let needs_offer = created && is_full && displaced.is_none();
-        let offered = needs_offer.then(|| self.model.first_offered()).flatten();
+        let needs_eviction = created && is_full && displaced.is_none();
+        let candidate = needs_eviction.then(|| self.model.first_candidate()).flatten();
         let expected = if badly_set {
             Err(beyond_max())
         } else if let Some(at) = found {
@@ -155,7 +158,7 @@ impl Pair {
             } else {
                 Err(beyond_max())
             }
-        } else if needs_offer && offered.is_none() {
+        } else if needs_eviction && candidate.is_none() {
             Err(Refusal::TooManyCircuits { limit: MAX_CIRCUITS })
         } else if !self.model.fits(
             &self.model.profiles_for(&name, &metadata),
@@ -167,8 +170,8 @@ impl Pair {
             if let Some(at) = displaced {
                 self.model
                     .remove(at, EventKind::ConnectionRemoved, Cause::Cleanup, None);
-            } else if let Some(at) = offered {
-                self.model.give_up(at);
+            } else if let Some(at) = candidate {
+                self.model.evict(at);
             }
             self.model.add(name.clone(), policy.clone(), metadata);
             Ok(())

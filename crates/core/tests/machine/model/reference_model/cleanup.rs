@@ -39,10 +39,10 @@ impl ReferenceModel {
             .map(|(at, _)| at)
     }
 
-    /// The offered circuit that gives its place to a caller without a service.
-    pub(crate) fn first_offered(&mut self) -> Option<usize> {
-        let is_crowding = self.offer.crowding.contains(&"".into());
-        for (place, id) in self.offer.circuits.iter().enumerate() {
+    /// The candidate that gives its place to a caller without a service.
+    pub(crate) fn first_candidate(&mut self) -> Option<usize> {
+        let is_crowding = self.candidates.crowding.contains(&"".into());
+        for (place, id) in self.candidates.circuits.iter().enumerate() {
             let Some(at) = self.circuits.iter().position(|circuit| circuit.id == id.0) else {
                 continue;
             };
@@ -51,10 +51,10 @@ impl ReferenceModel {
             let is_failing = circuit.has_incident() || has_ramp || !circuit.fleet.stops.is_empty();
             let stays_open = circuit.status.state == StateName::Open
                 && (circuit.opened_by_hand || circuit.status.expires_at.is_none());
-            let is_reserved = self.offer.circuits.len() - place <= self.offer.reserved as usize;
+            let is_reserved = self.candidates.circuits.len() - place <= self.candidates.reserved as usize;
             self.reached.push(match circuit {
                 _ if is_crowding && is_reserved => "a place is reserved",
-                _ if circuit.active_at > self.offer.chosen_at => "an offered circuit was used",
+                _ if circuit.active_at > self.candidates.chosen_at => "an offered circuit was used",
                 _ if stays_open || (is_failing && !self.has_level_15) => "an offered circuit is in trouble",
                 _ if circuit.mode.is_some() || circuit.configured.is_some() => {
                     "an offered circuit has settings"
@@ -65,11 +65,15 @@ impl ReferenceModel {
         None
     }
 
-    /// The circuits before it leave the offer too.
-    pub(crate) fn give_up(&mut self, at: usize) {
+    /// The circuits before it leave the list of candidates too.
+    pub(crate) fn evict(&mut self, at: usize) {
         let id = self.circuits[at].id;
-        let place = self.offer.circuits.iter().position(|offered| offered.0 == id);
-        self.offer.circuits.drain(..=place.unwrap());
+        let place = self
+            .candidates
+            .circuits
+            .iter()
+            .position(|candidate| candidate.0 == id);
+        self.candidates.circuits.drain(..=place.unwrap());
         self.reached.push("an offered circuit gives its place");
         let reason = "the cluster has reached max_circuits, and a new circuit needs the place";
         self.remove(

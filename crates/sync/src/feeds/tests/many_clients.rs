@@ -1,19 +1,19 @@
-//! Tests that a node with a *crowd*, which means many clients, gets by with fewer messages, but
-//! never hides an outage or an overload.
+//! Tests that a node with many clients gets by with fewer messages, but never hides an outage or an
+//! overload.
 //!
 //! Each test has one circuit, nearly always adaptive, with 20 to 1,100 streams.
 //!
 //! The tests check four behaviours of the node:
 //!
-//! - An adaptive circuit becomes [*calm*](crate::calm) when nothing has failed for a while, and
-//!   then keeps only a quarter of its samples. Its view asks clients to report each failure at once
-//!   instead. So the tests recognize a calm by `report.failures`.
+//! - An adaptive circuit gets [reduced sampling](crate::reduced_sampling) when nothing has failed
+//!   for a while, and then keeps only a quarter of its samples. Its view asks clients to report
+//!   each failure at once instead. So the tests recognize reduced sampling by `report.failures`.
 //! - The share follows real changes of the traffic, and ignores random variation. Each new share
 //!   costs a view for each stream.
 //! - A client that has lost its node brings a *backlog* of old calls to this node. These calls do
 //!   not count as samples.
-//! - If the trickle of a stop only becomes a little thinner, the node wakes no stream. The view
-//!   goes with each stream's next heartbeat.
+//! - If the probe traffic of a stop only becomes a little thinner, the node wakes no stream. The
+//!   view goes with each stream's next heartbeat.
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::task::Wake;
@@ -145,29 +145,29 @@ fn taking(ms: u64, timeout_ms: u64) -> v1::Load {
 }
 
 #[test]
-fn a_calm_adaptive_circuit_keeps_a_part_of_its_samples_until_a_call_fails() {
+fn an_adaptive_circuit_keeps_a_part_of_its_samples_until_a_call_fails() {
     let (mut callers, load) = (adaptive(40), Some(taking(20, 1000)));
     callers.call(10, 200, load);
-    // The circuit is calm. `has_calm` is false, because it counts only circuits that are not
-    // adaptive.
-    assert!(callers.report.failures && !callers.feeds.has_calm());
-    let calm = callers.call(9, 200, load);
-    // A sampled failure stays a sample, and ends the calm. `take_trouble` says that the node must
-    // pass on the reports that it has delayed.
+    // The circuit has reduced sampling. `has_reduced_sampling` is false, because it counts only
+    // circuits that are not adaptive.
+    assert!(callers.report.failures && !callers.feeds.has_reduced_sampling());
+    let reduced = callers.call(9, 200, load);
+    // A sampled failure stays a sample, and restores full sampling. `take_trouble` says that the
+    // node must pass on the reports that it has delayed.
     let mut sampled = failure();
     sampled.items[0].details.as_mut().unwrap().consecutive = Some(Summary::of(Outcome::Failure));
     assert_eq!(callers.send("0", sampled), 1);
     assert!(!callers.report.failures && callers.feeds.take_trouble());
     let all = callers.call(9, 200, load);
-    // The calm has kept about a quarter of the samples.
-    assert!((all / 8..all / 2).contains(&calm), "{calm} of {all}");
+    // Reduced sampling has kept about a quarter of the samples.
+    assert!((all / 8..all / 2).contains(&reduced), "{reduced} of {all}");
 }
 
-/// A calm ends when the recent latency is above 1.5 times the usual one. With a timeout, that
-/// threshold is kept between an eighth and a quarter of the timeout. So it is 30 ms in the first
-/// two cases, 125 ms in the next two, and 250 ms in the last. All times are in milliseconds.
+/// Reduced sampling ends when the recent latency is above 1.5 times the usual one. With a timeout,
+/// that threshold is kept between an eighth and a quarter of the timeout. So it is 30 ms in the
+/// first two cases, 125 ms in the next two, and 250 ms in the last. All times are in milliseconds.
 #[test]
-fn slower_calls_end_the_calm_long_before_they_need_a_limit() {
+fn slower_calls_restore_full_sampling_long_before_they_need_a_limit() {
     for (usual, later, timeout, stays) in [
         (20, 25, 0, true),
         (20, 60, 0, false),
@@ -192,9 +192,9 @@ fn an_adaptive_circuit_keeps_all_samples_if_its_reports_could_hide_an_overload()
         .slow_call_duration(Duration::from_millis(30));
     let (mut limited, load) = (adaptive(40), Some(taking(20, 1000)));
     limited.woken_by(|node| node.limit_to(4.0));
-    // A calm needs 25 to 400 streams and at least 32 calls a second. The clients must state the
-    // durations of their calls, and these must be below a quarter of the timeout. The circuit must
-    // have no `slow_call_duration`, and no limit on running calls.
+    // Reduced sampling needs 25 to 400 streams and at least 32 calls a second. The clients must
+    // state the durations of their calls, and these must be below a quarter of the timeout. The
+    // circuit must have no `slow_call_duration`, and no limit on running calls.
     for (why, mut callers, rate, load) in [
         ("few clients", adaptive(20), 200, load),
         ("a slow end of the calm", adaptive(401), 200, load),
@@ -215,7 +215,7 @@ fn an_adaptive_circuit_keeps_all_samples_if_its_reports_could_hide_an_overload()
 }
 
 #[test]
-fn the_share_of_a_crowd_follows_a_change_of_the_calls_but_no_noise() {
+fn the_share_of_many_clients_follows_a_change_of_the_calls_but_no_noise() {
     let mut callers = adaptive(40);
     callers.call(30, 200, None);
     // Five minutes of steady traffic may cause only a few new shares.
@@ -268,7 +268,7 @@ fn the_backlog_of_a_client_from_another_node_is_not_sampled_if_others_sample_eno
 /// only if the circuit stays stopped, admitted at most 0.02 before, and now admits less, but at
 /// least half as much. That holds for the step from 0.01 to 0.007 alone.
 #[test]
-fn only_a_thinner_trickle_waits_for_the_heartbeats_of_a_crowd() {
+fn only_less_probe_traffic_waits_for_the_heartbeats_of_many_clients() {
     let mut callers = adaptive(100);
     for (share, is_stopped, woken) in [
         (0.5, true, 100),

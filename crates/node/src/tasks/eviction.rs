@@ -1,13 +1,13 @@
-//! Keeps room in the table of circuits for the services that have not filled it.
+//! Keeps the list of eviction candidates up to date while the table of circuits is nearly full.
 //!
-//! The leader [chooses](brama_controller::room) what a full table gives up. Every node warns of a
-//! table that is nearly full.
+//! The leader [chooses](brama_controller::eviction) the candidates and replicates them. Every node
+//! logs a warning about the table.
 
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use brama_controller::room;
+use brama_controller::eviction;
 use brama_core::Machine;
 use brama_proto::v1;
 use brama_raft::Replica;
@@ -27,11 +27,11 @@ const REVIEW_INTERVAL: Duration = Duration::from_secs(10);
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 const REPEAT_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Renews the offer while this node is the leader. Never ends.
-pub(crate) async fn offer_circuits(replica: Replica) {
-    // When the leader last chose, and the number of circuits and of offered ones after that.
+/// Renews the list of candidates while this node is the leader. Never ends.
+pub(crate) async fn renew_candidates(replica: Replica) {
+    // When the leader last chose, and the number of circuits and of candidates after that.
     let mut last: Option<(Instant, _)> = None;
-    let figures = || replica.read(|machine| (machine.circuit_count(), machine.offered_count()));
+    let figures = || replica.read(|machine| (machine.circuit_count(), machine.eviction_candidate_count()));
     loop {
         sleep(INTERVAL).await;
         let term = replica.leadership().borrow().term;
@@ -45,13 +45,14 @@ pub(crate) async fn offer_circuits(replica: Replica) {
         }
         last = Some((began, before));
         let frozen = replica.read(Machine::freeze);
-        let offer = blocking::run(move || room::next_offer(&frozen.reader())).await;
+        let candidates = blocking::run(move || eviction::next_candidates(&frozen.reader())).await;
         let pause = (PAUSE_PER_WORK * began.elapsed()).min(MAX_PAUSE);
-        if let Ok(Some(offer)) = offer {
-            // A new offer can leave the figures as they were, while it is used up again.
+        if let Ok(Some(candidates)) = candidates {
+            // A new list of candidates can leave the figures as they were, while it is used up
+            // again.
             last = None;
             if !matches!(
-                timeout(REVIEW_INTERVAL, replica.offer(term, offer)).await,
+                timeout(REVIEW_INTERVAL, replica.set_eviction_candidates(term, candidates)).await,
                 Ok(Ok(()))
             ) {
                 tracing::debug!(term, "cannot offer circuits; retrying");
@@ -96,7 +97,7 @@ pub(crate) fn problem(machine: &Machine) -> Option<v1::Problem> {
             service.as_str()
         )
     });
-    let effect = match (is_full(machine), machine.offered_count() > 0) {
+    let effect = match (is_full(machine), machine.eviction_candidate_count() > 0) {
         (true, true) => "new circuits replace idle one-off circuits",
         (false, true) => "at the limit, new circuits replace idle one-off circuits",
         (true, false) => "new circuits are refused, and cannot page",

@@ -1,17 +1,18 @@
-//! The usual search of a stop: a share of all calls passes, and shrinks as the outage grows older.
+//! Computes the probe traffic: the small share of calls that passes during an outage, so that the
+//! fleet notices the recovery. The share shrinks as the outage grows older.
 
 use super::steps::{STEP_FACTOR, Schedule};
 use super::{Outage, PauseRule, Plan, exemptions};
 use crate::adaptive::{Admitted, Fleet};
 use crate::evaluation::Evaluation;
 
-/// The age with which a trickle begins, in seconds. Its formulas divide by the age.
+/// The age with which probe traffic begins, in seconds. Its formulas divide by the age.
 const FIRST_AGE: f64 = 1.0;
-/// The trickle has at most `FIRST_RATE / sqrt(age)` calls a second. That bounds the calls of a
-/// large fleet.
+/// The probe traffic has at most `FIRST_RATE / sqrt(age)` calls a second. That bounds the calls of
+/// a large fleet.
 const FIRST_RATE: f64 = 22.0;
 /// The calls of each client in a time as long as the outage has lasted. With [`CALLS_PER_EXPIRY`],
-/// it keeps the trickle near what breakers in the processes send.
+/// it keeps the probe traffic near what breakers in the processes send.
 const CALLS_PER_AGE: f64 = 0.15;
 /// The further calls of each client in each `expiry`.
 const CALLS_PER_EXPIRY: f64 = 0.8;
@@ -19,22 +20,22 @@ const CALLS_PER_EXPIRY: f64 = 0.8;
 /// come at the rate `CONFIRMING_CALLS / age^2`. Calls that hang get none, because they could fill a
 /// queue.
 const CONFIRMING_CALLS: f64 = 12.0;
-/// A pause of the trickle ends when the fleet has wanted 20 calls, but only after 2 s.
-const TRICKLE_PAUSE: PauseRule = PauseRule {
+/// A pause of the probe traffic ends when the fleet has wanted 20 calls, but only after 2 s.
+const PROBE_TRAFFIC_PAUSE: PauseRule = PauseRule {
     wanted: 20.0,
     shortest: 2.0,
 };
-/// The fewest calls a second between two pauses. A slower trickle pauses after each refusal,
+/// The fewest calls a second between two pauses. Slower probe traffic pauses after each refusal,
 /// because a low share would leave long gaps by chance.
 const BURST_RATE: f64 = 4.0;
-/// Between two pauses, the trickle has at least this multiple of its mean rate. So the next call
-/// follows soon after a pause.
+/// Between two pauses, the probe traffic has at least this multiple of its mean rate. So the next
+/// call follows soon after a pause.
 const BURST_FACTOR: f64 = 3.0;
 /// The views that each pause sends to each client: one at its start, and one at its end.
 const VIEWS_PER_PAUSE: f64 = 2.0;
-/// The most views a second that pauses may cause. A larger fleet gets a trickle without pauses.
+/// The most views a second that pauses may cause. A larger fleet gets probe traffic without pauses.
 const PAUSE_VIEWS_PER_SECOND: f64 = 500.0;
-/// The fewest calls a second of a trickle without pauses. A lower rate would leave long gaps by
+/// The fewest calls a second of probe traffic without pauses. A lower rate would leave long gaps by
 /// chance.
 const MIN_EVEN_RATE: f64 = 1.0;
 /// The calls a second that a large and busy fleet keeps, because it loses much by a late return.
@@ -45,15 +46,17 @@ const LARGE_FLEET_TIME: f64 = 70.0;
 const LARGE_FLEET_CLIENTS: f64 = 8.0;
 /// The demand that a fleet needs for the whole [`LARGE_FLEET_RATE`], in calls a second.
 const LARGE_FLEET_DEMAND: f64 = 30.0;
-/// A trickle of calls that hang is at most this part of the capacity, or else of the demand, so
+/// Probe traffic that hangs is at most this part of the capacity, or else of the demand, so
 /// that a queue drains.
 const HANGING_OF_CAPACITY: f64 = 0.25;
-/// No client makes more than this multiple of its part of the trickle. It can be the only sick one.
+/// No client makes more than this multiple of its part of the probe traffic. It can be the only
+/// sick one.
 const UNEVEN_FACTOR: f64 = 2.0;
-/// The number of calls that should begin in one step. If none of them fails, the trickle doubles.
+/// The number of calls that should begin in one step. If none of them fails, the probe traffic
+/// doubles.
 const CALLS_PER_STEP: f64 = 3.0;
 
-/// The calls a second of a trickle, before any step.
+/// The calls a second of probe traffic, before any step.
 struct Rates {
     /// The rate with the pauses.
     mean: f64,
@@ -70,7 +73,7 @@ impl Rates {
     }
 }
 
-/// What the trickle admits now. `capacity`: the successes a second at the last overload.
+/// What the probe traffic admits now. `capacity`: the successes a second at the last overload.
 pub(super) fn plan(outage: &Outage, capacity: Option<f64>, fleet: &Fleet, evaluation: &Evaluation) -> Plan {
     let Fleet { traffic, demand, .. } = *fleet;
     let Rates { mean, active } = rates(outage, capacity, fleet, evaluation);
@@ -87,7 +90,7 @@ pub(super) fn plan(outage: &Outage, capacity: Option<f64>, fleet: &Fleet, evalua
     Plan {
         admitted: Admitted {
             rate,
-            limit: demand.trickle(rate, most, traffic.latency),
+            limit: demand.probe_traffic(rate, most, traffic.latency),
         },
         exempt: exemptions::quiet_clients(evaluation),
         changes_at: growth.changes_at,
@@ -126,6 +129,6 @@ fn mean_rate(outage: &Outage, fleet: &Fleet, evaluation: &Evaluation) -> f64 {
 
     let size = (demand.clients / LARGE_FLEET_CLIENTS).min(demand.total / LARGE_FLEET_DEMAND);
     let of_large_fleet = LARGE_FLEET_RATE * size.min(LARGE_FLEET_TIME / age).min(1.0);
-    let longest_pause = outage.longest_pause(TRICKLE_PAUSE, demand.total, evaluation);
+    let longest_pause = outage.longest_pause(PROBE_TRAFFIC_PAUSE, demand.total, evaluation);
     wanted.max(of_large_fleet.max(1.0 / longest_pause))
 }

@@ -1,20 +1,20 @@
-//! Lets the clients of a circuit send fewer reports while none of its calls fail.
+//! Reduces the sampling of a circuit while none of its calls fail, which saves most of its reports.
 //!
-//! In a large fleet, only [samples](crate::sampling) count for the run of failures. They cost a
-//! node 16 to 32 reports a second for a busy circuit, even if no call has failed for days. But the
-//! cluster needs a success only to end a run, and without failures there is no run.
+//! In a large fleet, only [samples](crate::sampling) count as consecutive failures. They cost a
+//! node 16 to 32 reports per second for a busy circuit, even if no call has failed for days. But
+//! the cluster needs a success only to reset that count, which is zero as long as nothing fails.
 //!
-//! So after 10 s without a failure, a circuit becomes *calm*. Its clients sample nothing, and
-//! report each failure at once instead. These failures count for no run, because the successes
-//! between them are unknown. The first failure ends the calm, and the clients sample again. A dead
-//! dependency therefore gets a few more calls before the circuit opens.
+//! So after 10 s without a failure, the clients stop sampling, and report each failure at once
+//! instead. Those failures do not count as consecutive, because the successes between them are
+//! unknown. The first one restores the full sampling rate. The price is that a dead dependency gets
+//! a few more calls before the circuit opens.
 //!
-//! An adaptive circuit also needs the durations of healthy calls. So it keeps a quarter of its
-//! samples while it is calm, and a [rise of the latency](crate::latency) ends its calm too.
+//! An adaptive circuit also needs the durations of healthy calls. It therefore keeps a quarter of
+//! its samples, and a [rising latency](crate::latency) also restores its full rate.
 //!
-//! # The end of a calm
+//! # Restoring the full rate
 //!
-//! Each client learns of the end from a new view on its stream. Sending a view to thousands of
+//! Each client learns the new rate from a view on its stream. Sending a view to thousands of
 //! streams takes longer than the circuit should need to open. So one stream in eight gets a *head
 //! start*: it gets the view first, with a higher share. These clients then sample about as many
 //! failures as all clients would. The other streams follow after 160 ms, unless the circuit has
@@ -37,56 +37,58 @@ use crate::shares::Shares;
 use crate::watcher::{Deliver, Watcher};
 use crate::{CHEAP_STREAMS, LocalState, SAVING_STREAMS};
 
-/// How long a circuit samples calls after a failure or a change of its state, before it can become
-/// calm.
+/// How long a circuit samples calls after a failure or a change of its state, before it can have
+/// reduced sampling.
 const SAMPLING_TIME: Duration = Duration::from_secs(10);
-/// The most streams of all calm circuits together. The failures of one client can end the calm of
-/// all circuits at once. Each of these streams then needs a view, and sending them must not delay
-/// an opening.
+/// The most streams of all circuits with reduced sampling together. The failures of one client can
+/// restore full sampling for all circuits at once. Each of these streams then needs a view, and
+/// sending them must not delay an opening.
 const MAX_STREAMS: usize = 20_000;
-/// The part of its samples that a calm adaptive circuit keeps.
+/// The part of its samples that an adaptive circuit with reduced sampling keeps.
 const ADAPTIVE_PART: f64 = 0.25;
-/// The most streams of a calm adaptive circuit. Each stream needs a view when the calm begins, and
-/// another when it ends. With more streams, these views would cost more than the samples that a
-/// short calm avoids. They could also delay the view that stops the fleet in an outage.
+/// The most streams of an adaptive circuit with reduced sampling. Each stream needs a view when
+/// reduced sampling begins, and another when it ends. With more streams, these views would cost
+/// more than the samples that reduced sampling avoids. They could also delay the view that stops
+/// the fleet in an outage.
 const MAX_ADAPTIVE_STREAMS: usize = 400;
-/// The fewest calls a second on this node with which an adaptive circuit stays calm. It needs twice
-/// as many to become calm.
+/// The fewest calls a second on this node with which an adaptive circuit keeps reduced sampling. It
+/// needs twice as many to have reduced sampling.
 const ADAPTIVE_CALLS: f64 = 16.0;
-/// When a calm ends, one stream in this many gets the head start. A circuit with up to
+/// When reduced sampling ends, one stream in this many gets the head start. A circuit with up to
 /// `CHEAP_STREAMS` streams tells all of them at once instead.
 const FIRST_PART: u64 = 8;
 /// The length of the head start in fast ticks: 8 * 20 ms = 160 ms. In an outage, the circuit has
 /// opened by then.
 const HEAD_START: u32 = 8;
 
-/// The calm circuits of this node, and the circuits whose calm is ending.
+/// The circuits with reduced sampling of this node, and the circuits whose reduced sampling is
+/// ending.
 #[derive(Debug, Default)]
-pub(crate) struct Calm {
+pub(crate) struct ReducedSampling {
     circuits: HashSet<CircuitName>,
-    /// The number of streams of all calm circuits together, as of the last tick.
+    /// The number of streams of all circuits with reduced sampling together, as of the last tick.
     streams: usize,
     /// The number of adaptive ones among `circuits`, as of the last tick.
     adaptive: usize,
-    /// The circuits whose calm has ended for the streams with the head start, with the fast ticks
-    /// until the other streams follow.
+    /// The circuits whose reduced sampling has ended for the streams with the head start, with the
+    /// fast ticks until the other streams follow.
     ending: HashMap<CircuitName, u32>,
     /// Grows with each head start, so that other streams get the next one.
     turn: u64,
 }
 
-impl Calm {
+impl ReducedSampling {
     pub(crate) fn has(&self, name: &CircuitName) -> bool {
         self.circuits.contains(name)
     }
 
-    /// Whether any calm circuit is not adaptive, and so samples nothing.
+    /// Whether any circuit with reduced sampling is not adaptive, and so samples nothing.
     pub(crate) fn has_plain(&self) -> bool {
         self.circuits.len() > self.adaptive
     }
 
-    /// Whether the circuit's calm has ended, and only the streams with the head start know that
-    /// yet.
+    /// Whether the circuit's reduced sampling has ended, and only the streams with the head start
+    /// know that yet.
     pub(crate) fn is_ending(&self, name: &CircuitName) -> bool {
         self.ending.contains_key(name)
     }
@@ -95,9 +97,9 @@ impl Calm {
         !self.ending.is_empty()
     }
 
-    /// Makes a circuit calm if it has enough clients and calls, its policy allows it, and
-    /// [`Calm::on_trouble`] was not called for [`SAMPLING_TIME`]. Its streams learn of the calm
-    /// with their next heartbeat.
+    /// Reduces the sampling of a circuit if it has enough clients and calls, its policy allows it,
+    /// and [`ReducedSampling::on_trouble`] was not called for [`SAMPLING_TIME`]. Its streams learn
+    /// of reduced sampling with their next heartbeat.
     pub(crate) fn try_begin(
         &mut self,
         name: &CircuitName,
@@ -124,8 +126,8 @@ impl Calm {
         }
     }
 
-    /// Ends the calm of a circuit, and keeps it sampling for [`SAMPLING_TIME`]. The circuit has had
-    /// a failure, a change of its state, or a rise of its latency.
+    /// Restores full sampling for a circuit, and keeps it sampling for [`SAMPLING_TIME`]. The
+    /// circuit has had a failure, a change of its state, or a rise of its latency.
     pub(crate) fn on_trouble(
         &mut self,
         name: &CircuitName,
@@ -150,15 +152,15 @@ impl Calm {
         });
     }
 
-    /// Ends the calm of a circuit without a head start. The caller marks all streams of the
-    /// circuit.
+    /// Restores full sampling for a circuit without a head start. The caller marks all streams of
+    /// the circuit.
     pub(crate) fn end(&mut self, name: &CircuitName) {
         self.circuits.remove(name);
         self.ending.remove(name);
     }
 
-    /// Ends the calm of each circuit that no longer qualifies: it has too few clients or calls by
-    /// now, or too many streams.
+    /// Restores full sampling for each circuit that no longer qualifies: it has too few clients or
+    /// calls by now, or too many streams.
     pub(crate) fn tick(
         &mut self,
         feeds: &mut FeedMap,
@@ -195,8 +197,9 @@ impl Calm {
     }
 }
 
-/// Whether a circuit may be calm, judging by its policy and its clients. An adaptive circuit needs
-/// enough streams and calls, so that its remaining reports show a rise of the latency at once.
+/// Whether a circuit may have reduced sampling, judging by its policy and its clients. An adaptive
+/// circuit needs enough streams and calls, so that its remaining reports show a rise of the latency
+/// at once.
 fn is_allowed(name: &CircuitName, feed: &Feed, shares: &Shares, now: Instant) -> bool {
     // From `SAVING_STREAMS` streams on, the clients' periodic reports together come often enough to
     // show a rise. The node must also know the usual latency to compare with.
@@ -205,7 +208,7 @@ fn is_allowed(name: &CircuitName, feed: &Feed, shares: &Shares, now: Instant) ->
             && feed.latency.is_known()
             && shares.calls(name, now) >= ADAPTIVE_CALLS
     };
-    feed.can_be_calm && (!feed.is_adaptive || shows_rise())
+    feed.can_reduce_sampling && (!feed.is_adaptive || shows_rise())
 }
 
 /// Whether the circuit is closed and has no recent failure. It must also have no run, no suspended
@@ -215,8 +218,8 @@ fn is_healthy(replica: &impl LocalState, name: &CircuitName) -> bool {
     let now = replica.now();
     replica.read(|machine| {
         let is_old = |at| now.since(at) >= SAMPLING_TIME;
-        // A client of a calm circuit can be silent for long. The rules allow for that only from
-        // feature level 9 on, which `has_controller` checks.
+        // A client of a circuit with reduced sampling can be silent for long. The rules allow for
+        // that only from feature level 9 on, which `has_controller` checks.
         machine.feature_level().has_controller()
             && !machine.has_suspended_clients(name)
             && machine.status(name).is_some_and(|status| {
@@ -229,14 +232,14 @@ fn is_healthy(replica: &impl LocalState, name: &CircuitName) -> bool {
     })
 }
 
-/// Whether the circuit of this view has a policy that allows a calm. The view must ask for samples,
-/// and two policies are excluded:
+/// Whether the circuit of this view has a policy that allows reduced sampling. The view must ask
+/// for samples, and two policies are excluded:
 ///
 /// - A single failure opens the circuit, which the view shows as a `hold_after` of 1. The failure
-///   that ends a calm does not count for the run, so it would not open the circuit.
+///   that restores full sampling does not count for the run, so it would not open the circuit.
 /// - The circuit is adaptive (`report.load`), and has a `slow_call_duration` (`slow_ms`). The
 ///   cluster then limits calls as soon as they are that slow. That can happen before this node sees
-///   a rise of the latency and ends the calm.
+///   a rise of the latency and restores full sampling.
 pub(crate) fn is_possible(view: &v1::CircuitView) -> bool {
     view.report
         .is_some_and(|report| report.share.is_some() && !(report.load && view.slow_ms > 0))
@@ -244,11 +247,11 @@ pub(crate) fn is_possible(view: &v1::CircuitView) -> bool {
         && view.classes.values().all(|class| class.hold_after != 1)
 }
 
-/// Corrects an item from a client that had the view of a calm circuit. Its failures must not count
-/// as samples, so this function removes them from the samples.
+/// Corrects an item from a client that had the view of a circuit with reduced sampling. Its
+/// failures must not count as samples, so this function removes them from the samples.
 ///
 /// They can get there as a *burst*: a client counts all of its failures as samples if they follow
-/// each other within `burst_ms`. A calm view sets `burst_ms` to 0, but a client with a coarse clock
+/// each other within `burst_ms`. Such a view sets `burst_ms` to 0, but a client with a coarse clock
 /// measures 0 ms between quick failures. Probes, and items with a sampled success, stay as they
 /// are.
 pub(crate) fn unsample_burst(item: &mut ReportItem) {
@@ -260,8 +263,8 @@ pub(crate) fn unsample_burst(item: &mut ReportItem) {
     }
 }
 
-/// Changes the reporting part of a view for a calm circuit: clients report each failure at once,
-/// and sample little or nothing.
+/// Changes the reporting part of a view for a circuit with reduced sampling: clients report each
+/// failure at once, and sample little or nothing.
 ///
 /// The share becomes tiny instead of 0. A client could take 0 to mean that sampling is off, and all
 /// its failures would then count for the run.

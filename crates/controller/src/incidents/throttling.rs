@@ -1,8 +1,9 @@
-//! Ends the incident of a rate limit when nobody calls after the time that it has stated.
+//! Resolves the incident of a rate limit if nobody calls after its `Retry-After` has passed.
 //!
-//! A job gets 429s, its circuit stops, and the job ends. After an outage, the incident would last
-//! until a call succeeds, because silence is no recovery. But a rate limit says when it ends. So
-//! its incident ends as `silence` once that time and a silence have passed.
+//! Suppose that a job gets 429s, its circuit blocks calls, and the job exits. The incident of an
+//! outage would stay open until a call succeeds, because a lack of calls does not show a recovery.
+//! A rate limit, however, says when it ends. So after that time and an idle timeout, its incident
+//! resolves as `silence`.
 
 use brama_core::ClusterTime;
 use brama_core::circuit::StateName;

@@ -1,15 +1,16 @@
-//! Finds the clients that crowd out the others under a limit.
+//! Finds the heavy callers: clients that would take most of a limit away from the others.
 //!
-//! Equal parts for all services would give a job of 2 workers half of what a large service needs.
-//! So only many clients are a crowd, and only if they cause the overload, in one of two ways:
+//! Dividing the limit equally among services would not work, because a job with 2 workers would get
+//! as much as a large service. So only a large group of clients counts as heavy callers, and only
+//! if it causes the overload in one of two ways:
 //!
-//! - A service *surges* if it has most of the clients, and asks for more than all others and for
-//!   several times its usual rate.
-//! - *Greedy* clients ask for many times what the dependency serves, as when they repeat each
-//!   rejected call at once. The *quiet* clients of their services are spared.
+//! - A service *surges* if it has most of the clients, and its demand is higher than that of all
+//!   others and several times its usual rate.
+//! - *Greedy* clients ask for many times what the dependency serves, for example because they retry
+//!   each rejected call at once. The *quiet* clients of their services keep the normal limit.
 //!
-//! In both cases, a service begins to yield only if it alone asks for more than the limit. Below
-//! that, a rise of its demand can as well be the start of a busy day.
+//! In both cases, a service is deprioritized only if its demand alone exceeds the limit. Below
+//! that, a rising demand could just be the start of a busy day.
 
 use std::collections::BTreeMap;
 
@@ -28,8 +29,8 @@ const CHANCE_DEVIATIONS: f64 = 2.5;
 const OTHERS_GROWTH: f64 = 2.0;
 /// The fewest calls a second of a greedy client. Lower rates differ much by chance.
 const MIN_GREEDY_RATE: f64 = 5.0;
-/// The fewest greedy clients that are a crowd although they are not most of the clients.
-const MIN_CROWD: f64 = 8.0;
+/// The fewest greedy clients that count as heavy callers although they are not most of the clients.
+const MIN_HEAVY_CALLERS: f64 = 8.0;
 /// A client is quiet if a greedy one asks for this many times as much.
 const QUIET_FACTOR: f64 = 2.5;
 /// The peak of a quiet client is at most this part of the rate of a greedy one.
@@ -58,7 +59,7 @@ pub(super) struct Caller<'a> {
 }
 
 /// The clients that yield for crowding.
-pub(super) struct Crowd<'a> {
+pub(super) struct HeavyCallers<'a> {
     /// In ascending order.
     pub(super) services: Vec<&'a str>,
     /// In ascending order.
@@ -70,7 +71,7 @@ pub(super) struct Crowd<'a> {
     pub(super) is_new: bool,
 }
 
-/// What the search for a crowd reads.
+/// What the search for heavy callers reads.
 pub(super) struct Search<'a, 'b> {
     /// The clients, the busiest first.
     pub(super) callers: &'b [Caller<'a>],
@@ -79,11 +80,11 @@ pub(super) struct Search<'a, 'b> {
     /// The calls a second that the limit admits.
     pub(super) rate: f64,
     pub(super) usual: &'b UsualCalls,
-    /// The crowd of the applied decision.
+    /// The heavy callers of the applied decision.
     pub(super) last: Option<&'b Yielding>,
 }
 
-impl Crowd<'_> {
+impl HeavyCallers<'_> {
     pub(super) fn has(&self, caller: &Caller) -> bool {
         (caller.service).is_some_and(|name| self.services.binary_search(&name).is_ok())
             && self.spared.binary_search(&caller.session).is_err()
@@ -92,10 +93,10 @@ impl Crowd<'_> {
 
 impl<'a> Search<'a, '_> {
     /// `None`: nobody crowds out the others.
-    pub(super) fn crowd(&self) -> Option<Crowd<'a>> {
-        let leaves_others = |crowd: &Crowd| {
-            (1..=MAX_YIELDING_SERVICES).contains(&crowd.services.len())
-                && !self.callers.iter().all(|caller| crowd.has(caller))
+    pub(super) fn heavy_callers(&self) -> Option<HeavyCallers<'a>> {
+        let leaves_others = |heavy: &HeavyCallers| {
+            (1..=MAX_YIELDING_SERVICES).contains(&heavy.services.len())
+                && !self.callers.iter().all(|caller| heavy.has(caller))
         };
         let heard: Vec<_> = self
             .callers
@@ -127,10 +128,10 @@ impl<'a> Search<'a, '_> {
         rates
     }
 
-    fn greedy(&self) -> Option<Crowd<'a>> {
+    fn greedy(&self) -> Option<HeavyCallers<'a>> {
         // With a client for each admitted call a second, a common limit starves the quiet ones,
         // however many those are.
-        let rank = (self.callers.len() / 2).min((self.rate.max(MIN_CROWD) / self.weight) as usize);
+        let rank = (self.callers.len() / 2).min((self.rate.max(MIN_HEAVY_CALLERS) / self.weight) as usize);
         let typical = self.callers.get(rank)?.rate;
         let quiet = typical / QUIET_FACTOR;
         let busy = self.callers.iter().map(|caller| caller.rate);
@@ -143,11 +144,11 @@ impl<'a> Search<'a, '_> {
         let is_mostly_greedy = |name: &str| {
             (rates.get(name)).is_some_and(|rates| rates[rates.len() / 2] >= QUIET_PEAK * typical)
         };
-        // One of a few quiet clients can seem busy by chance, but not as busy as the crowd.
+        // One of a few quiet clients can seem busy by chance, but not as busy as the heavy callers.
         let greedy = (rates.iter())
             .filter(|(name, rates)| rates[0] >= typical || is_mostly_greedy(name))
             .filter(|(name, rates)| self.weight * rates.iter().sum::<f64>() > self.rate || self.yields(name));
-        let mut crowd = Crowd {
+        let mut heavy = HeavyCallers {
             services: greedy.map(|(name, _)| *name).collect(),
             spared: Vec::new(),
             usual_part: 0.0,
@@ -162,18 +163,18 @@ impl<'a> Search<'a, '_> {
             caller.peak <= QUIET_PEAK * typical
                 && (is_proven || !caller.service.is_some_and(is_mostly_greedy))
         };
-        let members = self.callers.iter().filter(|caller| crowd.has(caller));
+        let members = self.callers.iter().filter(|caller| heavy.has(caller));
         let mut spared: Vec<_> = members.filter(is_quiet).map(|caller| caller.session).collect();
         spared.sort_unstable();
         // Without a whole list, one looping replica would make all others of its service yield.
         match self.weight < MAX_SPARING_WEIGHT && spared.len() <= MAX_SPARED_CLIENTS {
-            true => crowd.spared = spared,
-            false => crowd.services.retain(|name| is_mostly_greedy(name)),
+            true => heavy.spared = spared,
+            false => heavy.services.retain(|name| is_mostly_greedy(name)),
         }
-        Some(crowd)
+        Some(heavy)
     }
 
-    fn surging(&self) -> Option<Crowd<'a>> {
+    fn surging(&self) -> Option<HeavyCallers<'a>> {
         let (name, own) = (self.rates().into_iter()).find(|(_, own)| 2 * own.len() > self.callers.len())?;
         let asked = self.weight * own.iter().sum::<f64>();
         let of_all = self.weight * self.callers.iter().map(|caller| caller.rate).sum::<f64>();
@@ -192,7 +193,7 @@ impl<'a> Search<'a, '_> {
             of_calls.max(1.0 - OTHERS_GROWTH * others / self.rate)
         };
         let usual = usual.zip(self.usual.rate(|other| other != name));
-        (surges || yields).then(|| Crowd {
+        (surges || yields).then(|| HeavyCallers {
             services: vec![name],
             spared: Vec::new(),
             usual_part: usual.map_or(0.0, part),
@@ -207,7 +208,10 @@ mod tests {
 
     /// The yielding services and the number of spared clients, under a limit of 80 calls a second.
     /// `groups`: a service, a number of its clients, and the calls a second of each.
-    fn crowd_of(groups: &[(&'static str, usize, f64)], weight: f64) -> Option<(Vec<&'static str>, usize)> {
+    fn heavy_callers_of(
+        groups: &[(&'static str, usize, f64)],
+        weight: f64,
+    ) -> Option<(Vec<&'static str>, usize)> {
         let clients = (groups.iter()).flat_map(|&(name, clients, rate)| vec![(name, rate); clients]);
         let caller = |(session, (name, rate))| Caller {
             session,
@@ -224,7 +228,9 @@ mod tests {
             usual: &UsualCalls::default(),
             last: None,
         };
-        search.crowd().map(|crowd| (crowd.services, crowd.spared.len()))
+        search
+            .heavy_callers()
+            .map(|heavy| (heavy.services, heavy.spared.len()))
     }
 
     #[test]
@@ -235,19 +241,25 @@ mod tests {
             ("shop", 9, 3.0),
             ("mail", 1, 1.0),
         ];
-        assert_eq!(crowd_of(&groups, 1.0), Some((vec!["job", "shop"], 9)));
-        assert_eq!(crowd_of(&groups, 2.0), Some((vec!["job"], 0)));
+        assert_eq!(heavy_callers_of(&groups, 1.0), Some((vec!["job", "shop"], 9)));
+        assert_eq!(heavy_callers_of(&groups, 2.0), Some((vec!["job"], 0)));
     }
 
     #[test]
-    fn few_greedy_clients_and_equal_ones_are_no_crowd() {
-        assert_eq!(crowd_of(&[("job", 2, 2000.0), ("shop", 10, 3.0)], 1.0), None);
-        assert_eq!(crowd_of(&[("job", 40, 50.0), ("shop", 10, 40.0)], 1.0), None);
+    fn few_greedy_clients_and_equal_ones_are_not_heavy_callers() {
+        assert_eq!(
+            heavy_callers_of(&[("job", 2, 2000.0), ("shop", 10, 3.0)], 1.0),
+            None
+        );
+        assert_eq!(
+            heavy_callers_of(&[("job", 40, 50.0), ("shop", 10, 40.0)], 1.0),
+            None
+        );
     }
 
     #[test]
-    fn very_many_greedy_clients_are_a_crowd_beside_still_more_quiet_ones() {
+    fn very_many_greedy_clients_are_heavy_callers_beside_still_more_quiet_ones() {
         let groups = [("job", 100, 50.0), ("shop", 150, 0.2)];
-        assert_eq!(crowd_of(&groups, 1.0), Some((vec!["job"], 0)));
+        assert_eq!(heavy_callers_of(&groups, 1.0), Some((vec!["job"], 0)));
     }
 }

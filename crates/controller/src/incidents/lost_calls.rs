@@ -1,15 +1,15 @@
-//! Makes an incident of suspensions that reject most calls of a service or of the fleet, as after a
-//! revoked key.
+//! Opens an incident when suspended clients reject most calls of a service or of the fleet for a
+//! minute, for example after a key was revoked.
 //!
-//! A client is *hit* if it rejects or fails calls during a suspension. Those calls are *lost*. A
-//! group counts calls only while two of its clients are hit at the same time. So one sick replica
-//! pages nobody, and neither a new session nor a pause between two bursts restarts the minute.
+//! A client is *hit* if it rejects or fails calls while it is suspended, and those calls are
+//! *lost*. A group counts calls only while at least two of its clients are hit, so a single broken
+//! replica pages nobody. Neither a new session nor a pause between two bursts restarts the minute.
 //!
-//! | the incident ends | as |
+//! | the incident resolves | as |
 //! | --- | --- |
 //! | when the hit clients succeed, or few calls are lost | a recovery |
-//! | when they have left, and new processes of their service succeed | a recovery |
-//! | when they have left | `silence` |
+//! | when they have exited, and new processes of their service succeed | a recovery |
+//! | when they have exited | `silence` |
 
 use brama_core::controller::decision::Action;
 use brama_core::controller::memory::{ClientId, Loss};
@@ -137,11 +137,11 @@ impl LostCalls {
         if !evaluation.is_free_of_incidents() || evaluation.circuit.suspended.is_empty() {
             return;
         }
-        let harmed = self
+        let affected = self
             .groups
             .iter()
             .filter_map(|group| Some((group, group.lasting_loss(evaluation)?)));
-        if let Some((group, calls)) = harmed.min_by_key(|(group, _)| group.service.is_some()) {
+        if let Some((group, calls)) = affected.min_by_key(|(group, _)| group.service.is_some()) {
             let service = group.service.clone();
             let is_member = |id| service.is_none() || machine.service_of(id) == service.as_deref();
             let trigger = Trigger::Suspension(evaluation.suspended_fleet(is_member));

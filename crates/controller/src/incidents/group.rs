@@ -1,4 +1,5 @@
-//! Measures the [lost calls](super::lost_calls) of one group of clients: a service, or the fleet.
+//! Measures the [lost calls](super::lost_calls) of one group of clients, which is either one
+//! service or the whole fleet.
 
 use brama_core::controller::decision::Action;
 use brama_core::controller::memory::{ClientId, Loss, LostCalls, MAX_VICTIMS};
@@ -129,7 +130,7 @@ impl Calls {
     }
 
     /// Whether most calls are lost beyond chance, and many of them are rejected.
-    fn show_harm(self) -> bool {
+    fn are_significant(self) -> bool {
         self.lost >= self.all / MOSTLY_LOST_ONE_IN + self.all.sqrt()
             && REJECTED_ONE_IN * self.rejected >= self.all
     }
@@ -405,7 +406,7 @@ impl Group {
         let Episode { since, calls } = self.episode?;
         let is_current = evaluation.now < self.slice_began_at.plus_ms(SLICE_MS);
         let lasts = evaluation.silence_ends(since, INCIDENT_AFTER_MS) <= self.slice_began_at;
-        (is_current && lasts && calls.show_harm()).then_some(calls)
+        (is_current && lasts && calls.are_significant()).then_some(calls)
     }
 
     /// The victims that have not been hit for [`PAUSE_MS`].

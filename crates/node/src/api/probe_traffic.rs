@@ -1,7 +1,8 @@
-//! The trickle of a stop, for the callers of the plain API.
+//! Lets callers of the plain API probe an adaptive circuit that blocks calls during an outage.
 //!
-//! A call is due when none has failed for the time to retry. So a program that asks first, or that
-//! calls rarely, also comes to probe.
+//! Clients admit a random share of their calls, but a program that calls rarely, or that checks
+//! `available` first, might then never probe. So the node admits one call whenever none has failed
+//! for the retry delay. Such a call is *due*.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! What a full table gives up, and what it keeps.
+//! Which circuits a full table evicts, and which it keeps.
 
-use brama_controller::room::next_offer;
-use brama_core::command::offer::Offer;
+use brama_controller::eviction::next_candidates;
+use brama_core::command::eviction::EvictionCandidates;
 use brama_core::command::reply::{Answer, Refusal};
 use brama_core::command::{
     Bootstrap, Caller, CircuitId, Configure, Register, Registrant, ReportBatch, ReportItem, SetMode,
@@ -18,7 +18,7 @@ use brama_core::{Batch, CircuitName, ClusterTime, Command, FeatureLevel, Machine
 const LIMIT: u64 = 40;
 const HOUR_MS: u64 = 3_600_000;
 
-/// A cluster whose leader renews the offer before each call.
+/// A cluster whose leader renews the list of candidates before each call.
 struct Cluster {
     machine: Machine,
     now: ClusterTime,
@@ -67,9 +67,10 @@ impl Cluster {
     }
 
     fn lead(&mut self) {
-        if let Some(offer) = next_offer(&self.machine) {
-            self.apply(Command::Offer(offer.into())).unwrap();
-            assert_eq!(next_offer(&self.machine), None, "the leader comes to rest");
+        if let Some(candidates) = next_candidates(&self.machine) {
+            self.apply(Command::SetEvictionCandidates(candidates.into()))
+                .unwrap();
+            assert_eq!(next_candidates(&self.machine), None, "the leader comes to rest");
         }
     }
 
@@ -205,7 +206,7 @@ fn only_the_idle_outages_of_the_largest_service_give_way() {
 }
 
 #[test]
-fn no_offer_removes_a_setting_or_a_manual_opening() {
+fn no_eviction_removes_a_setting_or_a_manual_opening() {
     let mut cluster = Cluster::new(FeatureLevel::NEWEST);
     let policy = Policy::new().max_attempts(3);
     let by_operator = Register {
@@ -249,12 +250,14 @@ fn no_offer_removes_a_setting_or_a_manual_opening() {
     cluster.apply(Command::Apply(file.into())).unwrap();
     cluster.crawl("crawler", LIMIT - 5);
 
-    let everything = Offer {
+    let everything = EvictionCandidates {
         chosen_at: cluster.now,
         circuits: (0..LIMIT).map(CircuitId).collect(),
-        ..Offer::default()
+        ..EvictionCandidates::default()
     };
-    cluster.apply(Command::Offer(everything.into())).unwrap();
+    cluster
+        .apply(Command::SetEvictionCandidates(everything.into()))
+        .unwrap();
     let places = (0..LIMIT).filter(|number| cluster.register("shop", &number.to_string()));
     assert_eq!(places.count() as u64, LIMIT - 5);
     for circuit in ["registered", "open", "configured", "forced", "in-file"] {

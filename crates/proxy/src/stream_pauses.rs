@@ -1,7 +1,7 @@
-//! Knows whether the streams of an upstream normally pause for longer than the timeout.
+//! Learns whether the streams of an upstream normally pause for longer than the timeout.
 //!
-//! Such a stream waits for its next event, and not in a queue. So its response headers are its
-//! answer: they end its latency, and show a recovery.
+//! Such a stream waits for its next event, and not in a queue. So its latency is the time until its
+//! response headers, and those headers are enough to show a recovery.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ const PAUSE_MEMORY: Duration = Duration::from_secs(600);
 
 /// For each kind of [`Stream`], when one has last shown that long pauses are normal.
 #[derive(Debug, Default)]
-pub(crate) struct Habits([Mutex<Option<Instant>>; 2]);
+pub(crate) struct StreamPauses([Mutex<Option<Instant>>; 2]);
 
 /// A body without a length. The kinds are kept apart, because one upstream can have both.
 #[derive(Clone, Copy, Debug)]
@@ -22,14 +22,14 @@ pub(crate) enum Stream {
     Other,
 }
 
-impl Habits {
+impl StreamPauses {
     /// A stream has outlasted a long pause, and pauses again. One pause alone can be a hang.
-    pub(crate) fn on_rhythm(&self, stream: Stream, now: Instant) {
+    pub(crate) fn on_normal_pause(&self, stream: Stream, now: Instant) {
         *self.0[stream as usize].lock() = Some(now);
     }
 
     /// Whether such streams normally pause for longer than the timeout.
-    pub(crate) fn has_rhythm(&self, stream: Stream, now: Instant) -> bool {
+    pub(crate) fn are_normal(&self, stream: Stream, now: Instant) -> bool {
         (self.0[stream as usize].lock()).is_some_and(|at| now < at + PAUSE_MEMORY)
     }
 }

@@ -1,13 +1,13 @@
-//! Follows the wrong requests of each service of a circuit. Each service has its own key, so one
-//! of them can get nothing but a 401 while the others succeed.
+//! Tracks [client errors](super::client_errors) for each service that uses a circuit. Services have
+//! their own credentials, so one of them can get nothing but a 401 while the others succeed.
 //!
-//! Only the fleet's measurements are replicated. Every node has these from the log, so they outlast
-//! a change of the leader.
+//! Only the measurements of the whole fleet are replicated. Every node derives those of the
+//! services from the log, so they survive a change of the leader.
 
 use brama_core::Name;
 use brama_core::event::incident::Trigger;
 
-use super::wrong_requests::WrongRequests;
+use super::client_errors::WrongRequests;
 use crate::evaluation::Evaluation;
 
 /// The most services that a circuit follows. Another one replaces the one that has been idle for

@@ -1,11 +1,11 @@
-//! Makes an incident of a fleet or a service that had regular successes, and now gets only wrong
-//! requests, as after the retirement of a model or with a revoked key. All calls still pass.
+//! Opens an incident when a fleet or a service that used to succeed gets only client errors, for
+//! example after a model was retired or a key was revoked. No call is rejected.
 //!
-//! A routine answer, such as a missing row, shows that the dependency works. So it ends a run of
-//! wrong requests as a success does, but it is no regular success.
+//! A routine answer, such as a missing row, shows that the dependency works. It therefore ends a
+//! series of client errors, but does not count as a regular success.
 //!
-//! A response with a 4xx that its caller has got is a success for all other rules. Here it is a
-//! wrong request, and no success.
+//! If a 4xx response is returned to the caller instead of being raised, all other rules count it as
+//! a success. Here it counts as a client error.
 
 use brama_core::controller::decision::Action;
 use brama_core::controller::memory::{UsualAnswers, WrongRun};
@@ -328,9 +328,9 @@ impl WrongRequests {
             run.active_ms = 0;
         }
         let (count, only_client, status) = (run.count, run.only_client, run.status);
-        let is_harm =
+        let is_incident =
             |run: &Run| run.active_ms >= INCIDENT_AFTER_MS && self.is_unusual(run, evaluation.tuning);
-        if !self.run.as_deref().is_some_and(is_harm) {
+        if !self.run.as_deref().is_some_and(is_incident) {
             return;
         }
         // One replica can send wrong requests while the others only call seldom.

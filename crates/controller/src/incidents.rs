@@ -1,19 +1,23 @@
-//! Begins and ends the incidents that no opening and no shedding begins or ends.
+//! Detects incidents in which users are affected although the circuit is closed and sheds no calls.
 //!
-//! A closed circuit can harm its users while it sheds nothing: suspensions reject most calls of a
-//! service (`lost_calls.rs`), all requests have become wrong (`wrong_requests.rs`), or none is
-//! answered (`unanswered.rs`). And the incident of a rate limit can end although no call succeeds
-//! (`throttling.rs`).
+//! An opening or a limit begins its own incident. This module covers the other cases:
 //!
-//! These incidents page, so they must not depend on what one controller remembers. [`Harm`] begins
-//! from the circuit's replicated [`Memory`], and says when that needs an update.
+//! - Suspended clients reject most calls of a service (`lost_calls.rs`).
+//! - Every call gets a client error, as with a revoked key (`client_errors.rs`).
+//! - No call gets an answer (`unanswered.rs`).
+//!
+//! It also resolves the incident of a rate limit when the callers have left (`throttling.rs`).
+//!
+//! Incidents page people, so a restart or a new leader must not change them. An
+//! [`IncidentDetector`] therefore starts from the circuit's replicated [`Memory`], and says when
+//! that needs an update.
 
+mod client_errors;
 mod group;
 mod lost_calls;
 mod services;
 mod throttling;
 mod unanswered;
-mod wrong_requests;
 
 use brama_core::circuit::StateName;
 use brama_core::controller::memory::{ClientId, Loss, Memory, Trouble};
@@ -21,11 +25,11 @@ use brama_core::controller::observation::Observation;
 use brama_core::machine::ControlledCircuit;
 use brama_core::{ClusterTime, Machine};
 
+use self::client_errors::WrongRequests;
 use self::lost_calls::LostCalls;
 use self::services::Services;
 use self::throttling::Refusals;
 use self::unanswered::UnansweredCalls;
-use self::wrong_requests::WrongRequests;
 use crate::Tuning;
 use crate::evaluation::Evaluation;
 use crate::table::Table;
@@ -57,7 +61,7 @@ impl Evaluation<'_> {
 
 /// The measurements of one circuit for these incidents.
 #[derive(Debug, Default)]
-pub(crate) struct Harm {
+pub(crate) struct IncidentDetector {
     /// `None`: the circuit has had no report, or is not adaptive below feature level 15.
     wrong_requests: Option<Box<WrongRequests>>,
     /// The same for each service.
@@ -71,7 +75,7 @@ pub(crate) struct Harm {
     has_stored_trouble: bool,
 }
 
-impl Harm {
+impl IncidentDetector {
     /// Continues from what a controller has stored.
     pub(crate) fn restored(memory: &Memory, last_success_at: Option<ClusterTime>) -> Self {
         let trouble = memory.trouble.as_deref().cloned().unwrap_or_default();

@@ -1,8 +1,9 @@
-//! Tells the operator about a fleet whose calls get no answer, and rejects nothing.
+//! Tells the operator when the calls of a fleet get no answer, without rejecting any of them.
 //!
-//! A hang looks like this if its calls have no timeout that the client can see. So do idle long
-//! polls, and users who leave slow calls. The status says what is known. An incident also needs
-//! signs of harm: clients throttle their calls, or the calls keep piling up.
+//! A hanging dependency looks like this if the calls have no timeout that the client can see. But
+//! so do idle long polls, and users who abandon slow calls. So the status only reports the
+//! unanswered calls. An incident needs further evidence: clients throttle their calls, or the calls
+//! keep piling up.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +32,7 @@ const CHECK_MS: u64 = 1000;
 /// The milliseconds between two updates of the counts in the status. Each is a command.
 const UPDATE_MS: u64 = 5000;
 /// The fewest rejected or additional calls that show harm. Fewer can be chance.
-const MIN_HARMED_CALLS: u64 = 10;
+const MIN_AFFECTED_CALLS: u64 = 10;
 
 /// The gaps between the answers of one circuit.
 #[derive(Debug, Default)]
@@ -224,12 +225,12 @@ impl Gap {
     }
 
     fn is_throttled(&self, now: ClusterTime) -> bool {
-        self.rejected >= MIN_HARMED_CALLS && now < self.rejected_at.plus_ms(PAUSE_MS)
+        self.rejected >= MIN_AFFECTED_CALLS && now < self.rejected_at.plus_ms(PAUSE_MS)
     }
 
     /// Calls that nobody cancels grow in proportion to the time. Those of a fixed number of workers
     /// do not, and neither do those of users who leave.
     fn piles_up(&self, calls: Unanswered) -> bool {
-        self.pile() >= self.early_pile * 3 / 2 + MIN_HARMED_CALLS && calls.cancelled < calls.running / 2
+        self.pile() >= self.early_pile * 3 / 2 + MIN_AFFECTED_CALLS && calls.cancelled < calls.running / 2
     }
 }

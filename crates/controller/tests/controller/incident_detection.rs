@@ -1,4 +1,4 @@
-//! The incidents of lost calls and of wrong requests.
+//! The incidents of lost calls and of client errors.
 
 use brama_core::controller::decision::Action;
 use brama_core::event::incident::{Ending, Trigger};

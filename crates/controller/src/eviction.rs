@@ -1,20 +1,21 @@
-//! Chooses the circuits that a full table gives up, so that one program cannot take all places.
+//! Chooses the circuits to evict when the table of circuits is full, so that one program cannot
+//! lock all others out.
 //!
-//! A program with a circuit for each host leaves *one-off* circuits behind: they were used only
+//! A program with a circuit for each host leaves *one-off* circuits behind, which were used only
 //! right after their registration. A service is *crowding* if it has more of them than its
-//! allowance. Only such a service gives circuits up, and the one with the most gives first.
+//! allowance. Only such services lose circuits, starting with the one that has the most.
 //!
-//! The first run of a nightly job leaves a one-off circuit too. The allowance keeps it. If its own
-//! service is crowding, the circuits with fewer calls go first.
+//! The first run of a nightly job also leaves a one-off circuit, which the allowance protects.
+//! Within a crowding service, the circuits with the fewest calls are evicted first.
 //!
-//! Removing a failing circuit ends its incident. So only the largest service gives those up, and
-//! only when they get no more calls.
+//! Evicting a failing circuit resolves its incident. So only the largest service loses failing
+//! circuits, and only after their calls have stopped.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
 
-use brama_core::command::offer::Offer;
-use brama_core::limits::MAX_OFFERED;
+use brama_core::command::eviction::EvictionCandidates;
+use brama_core::limits::MAX_EVICTION_CANDIDATES;
 use brama_core::machine::CircuitUse;
 use brama_core::{ClusterTime, Machine};
 
@@ -30,26 +31,27 @@ const MIN_IDLE_MS: u64 = 60_000;
 /// A failing circuit with fewer calls must have been idle for this many milliseconds. Until
 /// [`MIN_IDLE_MS`], its place is reserved for the services that are not crowding.
 const MIN_FAILING_IDLE_MS: u64 = 10_000;
-/// Crowding services get none of the last offered places: one in this many.
+/// Crowding services get none of the last candidates: one in this many.
 const RESERVED_ONE_IN: usize = 2;
 
-/// The offer that must replace the current one. `None`: that is good enough. O(n log n).
-pub fn next_offer(machine: &Machine) -> Option<Offer> {
-    if !machine.feature_level().offers_circuits() || !machine.is_nearly_full() {
+/// The list of candidates that must replace the current one. `None`: that is good enough. O(n log
+/// n).
+pub fn next_candidates(machine: &Machine) -> Option<EvictionCandidates> {
+    if !machine.feature_level().evicts_circuits() || !machine.is_nearly_full() {
         return None;
     }
-    let (current, next) = (machine.offer(), choose(machine));
+    let (current, next) = (machine.eviction_candidates(), choose(machine));
     let (left, possible) = (current.circuits.len(), next.circuits.len());
     // Half of what crowding services can take is gone.
     let is_short = left + possible.saturating_sub(next.reserved as usize) / 2 < possible;
-    // A service has no more circuits to spare than the new offer says.
+    // A service has no more circuits to spare than the new list of candidates says.
     let is_excessive = left > possible;
     // Failing circuits have now been idle for so long that crowding services can take their places.
     let is_released = current.reserved as usize >= left && (next.reserved as usize) < possible;
     (is_short || is_excessive || is_released || current.crowding != next.crowding).then_some(next)
 }
 
-fn choose(machine: &Machine) -> Offer {
+fn choose(machine: &Machine) -> EvictionCandidates {
     let mut by_service = BTreeMap::<_, Vec<_>>::new();
     for circuit in machine.dispensable_circuits() {
         by_service.entry(circuit.service).or_default().push(circuit);
@@ -69,7 +71,7 @@ fn choose(machine: &Machine) -> Offer {
 
     let mut by_count: BinaryHeap<_> = by_service.iter().map(|(name, own)| (own.len(), *name)).collect();
     let mut circuits = Vec::new();
-    while circuits.len() < MAX_OFFERED
+    while circuits.len() < MAX_EVICTION_CANDIDATES
         && let Some((_, service)) = by_count.pop()
         && let Some(own) = by_service.get_mut(service)
     {
@@ -79,7 +81,7 @@ fn choose(machine: &Machine) -> Offer {
     let is_recent = |circuit: &CircuitUse| circuit.is_failing && !is_idle_for(circuit, MIN_IDLE_MS, machine);
     circuits.sort_by_key(is_recent);
     let recent = circuits.iter().filter(|circuit| is_recent(circuit)).count();
-    Offer {
+    EvictionCandidates {
         chosen_at: machine.time(),
         reserved: circuits.len().div_ceil(RESERVED_ONE_IN).max(recent) as u32,
         circuits: circuits.iter().map(|circuit| circuit.id).collect(),

@@ -1,7 +1,8 @@
-//! Gives a new circuit the place of one that the leader has [offered](Offer).
+//! Evicts a circuit from a full table, so that a new one can be registered.
 //!
-//! Which circuits are offered is a judgement of the leader. The state machine only checks that a
-//! circuit has not been used since, and that no operator or file has set anything on it.
+//! The leader chooses the [`EvictionCandidates`] with heuristics, which must stay out of the state
+//! machine. The state machine only checks that a candidate has not been used since, and that no
+//! operator or file has set anything on it.
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use super::Machine;
 use crate::circuit::Circuit;
 use crate::circuit::controls::Registration;
 use crate::command::Caller;
-use crate::command::offer::Offer;
+use crate::command::eviction::EvictionCandidates;
 use crate::controller::memory::UsualAnswers;
 use crate::event::{Cause, Event, EventKind};
 use crate::layers::Target;
@@ -40,7 +41,8 @@ pub struct CircuitUse<'a> {
 }
 
 impl Machine {
-    /// Whether the table is so full that operators must know, and that the leader makes offers.
+    /// Whether the table is so full that operators must know, and that the leader chooses eviction
+    /// candidates.
     pub fn is_nearly_full(&self) -> bool {
         let limit = self.limits().max_circuits;
         self.circuit_count() >= limit - limit / NEARLY_FULL_ONE_IN
@@ -52,7 +54,7 @@ impl Machine {
         self.state.services.largest()
     }
 
-    /// The circuits that an offer can name. O(n), so use a
+    /// The circuits that a list of candidates can name. O(n), so use a
     /// [reader](crate::format::snapshot::Frozen::reader).
     pub fn dispensable_circuits(&self) -> impl Iterator<Item = CircuitUse<'_>> {
         let circuits = self.circuits.iter();
@@ -73,16 +75,18 @@ impl Machine {
             })
     }
 
-    /// What is left of the last offer, without the circuits that can no longer be given up.
-    pub fn offer(&self) -> Offer {
-        let mut offer = Offer::clone(&self.state.offer);
-        offer.circuits.retain(|id| self.is_still_offered(*id));
-        offer
+    /// What is left of the last list of candidates, without the circuits that can no longer be
+    /// given up.
+    pub fn eviction_candidates(&self) -> EvictionCandidates {
+        let mut candidates = EvictionCandidates::clone(&self.state.candidates);
+        candidates.circuits.retain(|id| self.is_still_candidate(*id));
+        candidates
     }
 
-    /// The circuits that are left of the last offer, even if they have been used since. O(1).
-    pub fn offered_count(&self) -> usize {
-        self.state.offer.circuits.len()
+    /// The circuits that are left of the last list of candidates, even if they have been used
+    /// since. O(1).
+    pub fn eviction_candidate_count(&self) -> usize {
+        self.state.candidates.circuits.len()
     }
 
     fn is_failing(&self, circuit: &Circuit) -> bool {
@@ -95,7 +99,7 @@ impl Machine {
 
     /// Whether the removal of a circuit loses nothing that an operator or a file has decided.
     fn is_dispensable(&self, circuit: &Circuit) -> bool {
-        let allows_state = match self.state.feature_level.offers_failing_circuits() {
+        let allows_state = match self.state.feature_level.evicts_failing_circuits() {
             true => circuit.is_removable(),
             false => !self.is_failing(circuit),
         };
@@ -107,24 +111,32 @@ impl Machine {
         allows_state && !has_settings && !bulks.any(|bulk| circuit.matches(&bulk.command.selector))
     }
 
-    fn is_still_offered(&self, id: CircuitId) -> bool {
-        let is_unused = |circuit: &Circuit| circuit.active_at <= self.state.offer.chosen_at;
+    fn is_still_candidate(&self, id: CircuitId) -> bool {
+        let is_unused = |circuit: &Circuit| circuit.active_at <= self.state.candidates.chosen_at;
         (self.circuits.get(id)).is_some_and(|circuit| is_unused(circuit) && self.is_dispensable(circuit))
     }
 
-    /// The offered circuit whose place a new circuit of this caller can take.
-    pub(super) fn offered_to(&self, caller: &Caller) -> Option<CircuitId> {
-        let offer = &self.state.offer;
-        let is_crowding = offer.crowding.iter().any(|service| service == caller.service());
-        let reserved = if is_crowding { offer.reserved as usize } else { 0 };
-        let mut circuits = (offer.circuits.iter()).take(offer.circuits.len().saturating_sub(reserved));
-        circuits.find(|id| self.is_still_offered(**id)).copied()
+    /// The candidate whose place a new circuit of this caller can take.
+    pub(super) fn candidate_for(&self, caller: &Caller) -> Option<CircuitId> {
+        let candidates = &self.state.candidates;
+        let is_crowding = candidates
+            .crowding
+            .iter()
+            .any(|service| service == caller.service());
+        let reserved = if is_crowding {
+            candidates.reserved as usize
+        } else {
+            0
+        };
+        let mut circuits =
+            (candidates.circuits.iter()).take(candidates.circuits.len().saturating_sub(reserved));
+        circuits.find(|id| self.is_still_candidate(**id)).copied()
     }
 
-    /// Removes the circuit that [`Machine::offered_to`] has named.
-    pub(super) fn give_up(&mut self, id: CircuitId) {
-        let circuits = &mut Arc::make_mut(&mut self.state.offer).circuits;
-        while circuits.pop_front().is_some_and(|offered| offered != id) {}
+    /// Removes the circuit that [`Machine::candidate_for`] has named.
+    pub(super) fn evict(&mut self, id: CircuitId) {
+        let circuits = &mut Arc::make_mut(&mut self.state.candidates).circuits;
+        while circuits.pop_front().is_some_and(|candidate| candidate != id) {}
         // The answers of names that are used once would displace those of nightly jobs.
         if self.memory(id).answers.are_regular {
             self.keep_answers(id);
