@@ -82,7 +82,7 @@
 //! | May the limit stay? | a baseline, a fall, cancelled calls | `check.rs`, `prediction.rs` |
 //! | What if no client has times? | slow calls stand for the latency | `ramp.rs` |
 //!
-//! A case must have a test that fails without it, in this crate or in `bench/outages`. Before you
+//! A case must have a test that fails without it, which can be in `tests/simulated`. Before you
 //! add one, ask whether a measurement is wrong.
 //!
 //! # How a rule is written

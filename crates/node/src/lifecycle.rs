@@ -55,7 +55,7 @@ use crate::tasks::backups::Schedule;
 use crate::tasks::controller::Control;
 use crate::tasks::departures::Departures;
 use crate::tasks::rollouts::Rollouts;
-use crate::tasks::{room, timers, webhooks};
+use crate::tasks::{eviction, timers, webhooks};
 use crate::{DESCRIPTORS, backup};
 
 /// The time between two runs of the health checks: while the node is ready, and while it is not.

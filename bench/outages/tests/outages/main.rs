@@ -4,18 +4,25 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
-mod adaptive;
-mod built_in;
-mod callers;
+// The tests of the simulator itself.
 mod fidelity;
-mod generated;
 mod judge;
-mod ordinary;
 mod program;
-mod servers;
-mod services;
-mod special_cases;
-mod wrong_stops;
+
+// The controller's tests that need the simulator. They are built here, because as a
+// dev-dependency, the simulator would slow down the build of all other tests of the controller.
+#[path = "../../../../crates/controller/tests/simulated"]
+mod controller {
+    mod adaptive;
+    mod built_in;
+    mod callers;
+    mod generated;
+    mod ordinary;
+    mod servers;
+    mod services;
+    mod special_cases;
+    mod wrong_stops;
+}
 
 /// The seeds move the end of the fault, so that no guard wins by the timing of one probe.
 fn seeds() -> u64 {

@@ -1,4 +1,4 @@
-//! Each formula and the check, with made-up calls. `bench/outages` tests them together.
+//! Each formula and the check, with made-up calls. `tests/simulated` tests them together.
 
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 use brama_core::report::{Load, Outcome};
