@@ -27,24 +27,24 @@
 //! | [`Effects::wants_permit`] is set | [`Gate::request_in_background`] |
 //! | after each of these | [`Gate::take_effects`] |
 
-mod advice;
 mod backlog;
 mod client_errors;
 mod decide;
 mod failure_rule;
 mod gate;
-mod heard_mode;
 mod hold;
+mod last_known_mode;
 mod load;
 mod offline_breaker;
 mod offline_calls;
 pub(crate) mod outcomes;
-mod own_breaker;
 mod probes;
 mod ready;
 mod recorder;
 mod registration;
+mod retry_delay;
 mod schedule;
+mod shadow_breaker;
 mod siblings;
 pub(crate) mod status_views;
 #[cfg(test)]

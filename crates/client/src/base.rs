@@ -1,5 +1,5 @@
 //! The clock, the stalls, the randomness and the name of the process, and the messages of the
-//! protocol. This room keeps no state of circuits.
+//! protocol. This layer keeps no state of circuits.
 
 pub(crate) mod age;
 pub(crate) mod caller;

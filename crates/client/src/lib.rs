@@ -43,7 +43,7 @@
 //! - The client uses one node, and continues with the next one when it fails. Requests that may
 //!   have been applied are retried only if applying them twice changes nothing.
 
-// The rooms of clients/README.md, from the bottom. A module imports only those before it, and a
+// The layers of clients/README.md, from the bottom. A module imports only those before it, and a
 // test checks that. `types` belongs to `base`. It keeps its path, which the names of errors have.
 mod types;
 

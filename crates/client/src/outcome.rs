@@ -1,4 +1,4 @@
-//! What the result of a call means: its outcome, class, reason and facts. This room knows
+//! What the result of a call means: its outcome, class, reason and facts. This layer knows
 //! neither circuits nor the network.
 
 pub(crate) mod class;

@@ -1,5 +1,5 @@
 //! The exchange with the cluster: one task keeps the cache up to date, and one reports outcomes.
-//! This room does not know how a program guards its work.
+//! This layer does not know how a program guards its work.
 
 mod batch;
 pub(crate) mod cache;

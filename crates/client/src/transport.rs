@@ -1,5 +1,5 @@
 //! Requests to the nodes of the cluster: connections, TLS, the choice of a node, and retries. This
-//! room knows no circuits.
+//! layer knows no circuits.
 
 mod address;
 pub(crate) mod attempt_error;

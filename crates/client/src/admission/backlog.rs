@@ -18,19 +18,19 @@ impl Backlog {
     /// Appends a rejected call, and returns its time to retry.
     pub(super) fn push(
         &mut self,
-        advice: &SheddingRejection,
+        shedding: &SheddingRejection,
         random: &mut impl RngExt,
         now: Instant,
     ) -> Duration {
-        if advice.spacing.is_zero() {
-            return advice.retry_after;
+        if shedding.spacing.is_zero() {
+            return shedding.retry_after;
         }
         let ahead = self.ends_at.map(|end| end.saturating_duration_since(now));
         // Most rejected callers never return, so a long backlog would delay the others for nothing.
         let ahead = ahead
-            .filter(|ahead| *ahead <= advice.max_backlog)
+            .filter(|ahead| *ahead <= shedding.max_backlog)
             .unwrap_or_default();
-        self.ends_at = now.checked_add(ahead + advice.spacing);
-        ahead + advice.retry_after.mul_f64(random.random_range(0.5..1.5))
+        self.ends_at = now.checked_add(ahead + shedding.spacing);
+        ahead + shedding.retry_after.mul_f64(random.random_range(0.5..1.5))
     }
 }

@@ -1,6 +1,8 @@
-//! Recognizes client errors, such as a 404 or a duplicate key, so that holds and the offline
-//! breaker do not count them. The tables are those of the node, in brama-core. See "Offline
-//! breaker" in docs/internals/mechanisms.md.
+//! Recognizes client errors, such as a 404 or a duplicate key, among the failures of calls.
+//!
+//! Such an error shows that the request was wrong and that the dependency still answers. So it
+//! neither opens the offline breaker nor begins a hold, unless the policy has a rule that counts
+//! it. See "Offline" in docs/internals/protocol.md.
 
 use brama_core::Name;
 use brama_core::policy::{ClassRule, Policy, class_entry};
@@ -15,20 +17,20 @@ impl Gate {
         self.own_rule(&status.to_string().into()) == Some(true)
     }
 
-    /// Marks a failure whose facts blame the request, unless a rule of the user counts it.
+    /// Marks a failure whose facts show a client error, unless a rule of the user counts it.
     pub(super) fn judge_client_error(&self, failure: &mut Outcomes) {
         let Some(facts) = failure.facts.as_deref() else {
             return;
         };
-        let is_wrong = match facts.members.as_slice() {
+        let is_by_client = match facts.members.as_slice() {
             [] => is_client_error(facts),
             members => members.iter().all(is_client_error),
         };
         // The facts of a stated failure come from its text, and must not overrule the program.
-        if is_wrong && failure.is_stated && (!self.is_adaptive() || matches!(facts.status, 401 | 403)) {
+        if is_by_client && failure.is_stated && (!self.is_adaptive() || matches!(facts.status, 401 | 403)) {
             failure.facts = None;
         } else {
-            failure.is_spared = is_wrong
+            failure.is_spared = is_by_client
                 && (failure.class.as_ref())
                     .and_then(|class| self.own_rule(class))
                     .is_none();
@@ -66,8 +68,8 @@ impl Gate {
 /// One process cannot tell whether a 4xx hits all requests, so it counts only one that says so.
 fn is_client_error(facts: &Facts) -> bool {
     let finding = facts.judge();
-    let blames_request = matches!(facts.status, 400..500) && ![408, 429].contains(&facts.status);
+    let is_4xx = matches!(facts.status, 400..500) && ![408, 429].contains(&facts.status);
     let says_more =
         facts.timeout || facts.network || facts.retry_after_ms.is_some() || finding.code.is_some();
-    finding.meaning == Meaning::WrongRequest || (blames_request && !says_more)
+    finding.meaning == Meaning::WrongRequest || (is_4xx && !says_more)
 }

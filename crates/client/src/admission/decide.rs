@@ -379,8 +379,8 @@ impl Gate {
             None => self.random.random(),
         };
         let mut rejection = self.view.reject_by_ramp(draw, now)?;
-        if let Some(advice) = &self.view.shedding_rejection {
-            rejection.retry_after = Some(self.backlog.push(advice, &mut self.random, now));
+        if let Some(shedding) = &self.view.shedding_rejection {
+            rejection.retry_after = Some(self.backlog.push(shedding, &mut self.random, now));
         }
         Some(rejection)
     }
@@ -392,7 +392,7 @@ impl Gate {
             .view
             .shedding_rejection
             .as_ref()
-            .is_some_and(|advice| advice.is_down);
+            .is_some_and(|shedding| shedding.is_down);
         generation == self.generation && failures < if is_down { 1 } else { MAX_INNER_FAILURES }
     }
 
@@ -419,7 +419,7 @@ impl Gate {
         if self.offline.breaker(now).is_none() && (hold.is_some() || self.phase != Phase::Closed) {
             self.start_offline_breaker(hold, now);
             if let Some(at) = overdue_at {
-                self.follow_own_breaker(at, now);
+                self.follow_shadow_breaker(at, now);
             }
         }
     }
@@ -474,7 +474,7 @@ impl Gate {
             if self.probes.on_refused_call(began, now) {
                 return Err(Need::Probe);
             }
-            self.advise(&mut rejection, now);
+            self.set_retry_delay(&mut rejection, now);
         }
         self.count_rejection(&rejection, began);
         self.back_off(&rejection, now);
@@ -485,23 +485,23 @@ impl Gate {
         let mut rejection = self.view.rejection(state, now);
         let has_expired = self.phase == Phase::Open && self.view.retry_at.is_some_and(|at| at <= now);
         if state == StateName::HalfOpen || has_expired {
-            self.advise(&mut rejection, now);
+            self.set_retry_delay(&mut rejection, now);
         }
         self.count_rejection(&rejection, now);
         self.back_off(&rejection, now);
         rejection
     }
 
-    /// Sets the time to retry after the open period, which outlasts the pause of requests.
-    fn advise(&mut self, rejection: &mut Rejection, now: Instant) {
-        rejection.retry_after = Some(self.advice.next(now).max(self.probes.rest_of_pause(now)));
+    /// Sets the retry delay after the open period. It lasts until permits may be requested again.
+    fn set_retry_delay(&mut self, rejection: &mut Rejection, now: Instant) {
+        rejection.retry_after = Some(self.retry_delay.next(now).max(self.probes.rest_of_pause(now)));
     }
 
     fn count_rejection(&mut self, rejection: &Rejection, now: Instant) {
         self.counted.rejected += 1;
         // The own breaker counts no rejection of a closed circuit, and none by an operator.
         if rejection.state != StateName::Closed && rejection.cause != RejectionCause::Forced {
-            self.own.on_rejection(self.view.rules.offline, now);
+            self.shadow_breaker.on_rejection(self.view.rules.offline, now);
         }
     }
 

@@ -11,22 +11,22 @@ use brama_proto::v1;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-use super::advice::Advice;
 use super::backlog::Backlog;
-use super::heard_mode::HeardMode;
 use super::hold::Holds;
+use super::last_known_mode::LastKnownMode;
 use super::load::LoadMeter;
 use super::offline_breaker::Offline;
 use super::offline_calls::LastOfflineCalls;
 use super::outcomes::PendingOutcomes;
-use super::own_breaker::OwnBreaker;
 use super::probes::Probes;
 use super::ready::Backoff;
 use super::recorder::Counted;
-use super::recorder::own_rate::OwnRate;
+use super::recorder::rate_alarm::RateAlarm;
 use super::recorder::sampler::Sampler;
 use super::registration::Registration;
+use super::retry_delay::RetryDelay;
 use super::schedule::Urgency;
+use super::shadow_breaker::ShadowBreaker;
 use super::ticket::WatchedCalls;
 use super::unanswered::UnansweredCalls;
 use super::view::CachedView;
@@ -141,9 +141,9 @@ pub struct Gate {
     pub(super) holds: Holds,
     pub(super) probes: Probes,
     pub(super) offline: Offline,
-    pub(super) heard_mode: HeardMode,
+    pub(super) last_known_mode: LastKnownMode,
     pub(super) offline_calls: LastOfflineCalls,
-    pub(super) own: OwnBreaker,
+    pub(super) shadow_breaker: ShadowBreaker,
     pub(crate) registration: Registration,
 
     /// How the view wants outcomes reported. The gate clears `next_success` at that success.
@@ -159,10 +159,10 @@ pub struct Gate {
     pub(super) sampler: Sampler,
     /// The largest fraction of its calls that this client may sample. The node sets it.
     pub(super) max_share: f64,
-    pub(super) own_rate: OwnRate,
+    pub(super) rate_alarm: RateAlarm,
     pub(super) load: LoadMeter,
     pub(super) backlog: Backlog,
-    pub(super) advice: Advice,
+    pub(super) retry_delay: RetryDelay,
     pub(super) unanswered: UnansweredCalls,
     /// The probes, or calls of a stop, that have returned a query that has not run, in a row.
     pub(super) unrun_probes: u8,
@@ -192,9 +192,9 @@ impl Gate {
             holds: Holds::default(),
             probes: Probes::default(),
             offline: Offline::default(),
-            heard_mode: HeardMode::default(),
+            last_known_mode: LastKnownMode::default(),
             offline_calls: LastOfflineCalls::default(),
-            own: OwnBreaker::default(),
+            shadow_breaker: ShadowBreaker::default(),
             registration: Registration::default(),
             // Without a view, failures are reported at once.
             reporting: v1::Reporting {
@@ -207,11 +207,11 @@ impl Gate {
             pending: PendingOutcomes::default(),
             load: LoadMeter::default(),
             backlog: Backlog::default(),
-            advice: Advice::new(seed),
+            retry_delay: RetryDelay::new(seed),
             unanswered: UnansweredCalls::default(),
             unrun_probes: 0,
             backoff: None,
-            own_rate: OwnRate::default(),
+            rate_alarm: RateAlarm::default(),
             watched_calls: WatchedCalls::default(),
         }
     }

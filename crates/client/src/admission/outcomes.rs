@@ -86,7 +86,7 @@ impl PendingOutcomes {
             && last.permit.is_none()
             && last.generation == generation
             && !last.has_sample()
-            && last.has_room(&outcomes.summary)
+            && last.has_capacity(&outcomes.summary)
         {
             // A slow call was counted when it became slow.
             if !outcomes.ends_slow_call {
@@ -113,7 +113,7 @@ impl PendingOutcomes {
     fn push(&mut self, item: PendingItem, effects: &mut Effects) {
         let calls = item.calls.summary.calls();
         effects.outcomes += calls;
-        if self.items.len() >= MAX_ITEMS || !item.has_room(&Summary::default()) {
+        if self.items.len() >= MAX_ITEMS || !item.has_capacity(&Summary::default()) {
             effects.dropped += calls;
         } else {
             self.items.push_back(item);
@@ -161,14 +161,14 @@ impl PendingOutcomes {
             |item: &PendingItem| item.permit.is_none() && item.generation == Some(STALE_GENERATION);
         let mut joined: VecDeque<PendingItem> = VecDeque::new();
         // A joined item can lose classes and facts. That is accepted only if the queue is long.
-        let is_crowded = self.items.len() >= MAX_SEPARATE;
+        let is_long = self.items.len() >= MAX_SEPARATE;
         for item in self.items.drain(..) {
             if let Some(last) = joined.back_mut()
                 && is_stale(last)
                 && is_stale(&item)
-                && last.has_room(&item.calls.summary)
-                && last.has_room(&item.results.summary)
-                && (is_crowded || last.keeps_details_of(&item))
+                && last.has_capacity(&item.calls.summary)
+                && last.has_capacity(&item.results.summary)
+                && (is_long || last.keeps_details_of(&item))
             {
                 last.add_stale(item);
             } else {

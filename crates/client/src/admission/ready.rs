@@ -94,7 +94,7 @@ impl Gate {
             // Also without answers about permits: only a call causes the next request.
             (Phase::HalfOpen, _) => Outlook::Unsure(Cause::HalfOpen { generation }),
             (Phase::Closed, None) => match &self.view.shedding_rejection {
-                Some(advice) if advice.is_down && !self.view.has_mode => {
+                Some(shedding) if shedding.is_down && !self.view.has_mode => {
                     Outlook::Unsure(Cause::Stop { generation })
                 }
                 _ => Outlook::Ready,

@@ -5,7 +5,7 @@
 //!
 //! See "When to report" and "Sampling" in docs/internals/mechanisms.md.
 
-pub(super) mod own_rate;
+pub(super) mod rate_alarm;
 pub(super) mod rate_sample;
 pub(super) mod sampler;
 
@@ -20,9 +20,9 @@ use super::gate::{Gate, OnUnreachable, Phase, reported};
 use super::offline_breaker::Transition;
 use super::outcomes::STALE_GENERATION;
 use super::outcomes::recorded::Outcomes;
-use super::own_breaker::OwnBreaker;
 use super::recorder::rate_sample::ReportKind;
 use super::schedule::Urgency;
+use super::shadow_breaker::ShadowBreaker;
 use super::ticket::{HeldPermit, Ticket};
 use crate::outcome::secrets::Reason;
 
@@ -53,7 +53,7 @@ impl Gate {
             // Rates count only regular reports. So an early one becomes regular if the cluster
             // needs the rate now.
             let is_full = (1..=self.counted.calls).contains(&self.reporting.every_calls);
-            let is_due = std::mem::take(&mut self.own_rate.is_due) || is_full;
+            let is_due = std::mem::take(&mut self.rate_alarm.is_due) || is_full;
             let kind = if is_due { ReportKind::Regular } else { kind };
             if kind == ReportKind::Regular {
                 self.counted.calls = 0;
@@ -78,8 +78,8 @@ impl Gate {
                 is_regular = false;
             }
         }
-        let has_room = self.take_offline_item(now).is_none_or(&mut take);
-        if has_room
+        let has_capacity = self.take_offline_item(now).is_none_or(&mut take);
+        if has_capacity
             && is_regular
             && let Some(item) = self.take_unanswered_item(now)
         {
@@ -107,7 +107,7 @@ impl Gate {
     /// Adds the successes of the [fast path](Gate::fast_path), which `generation` has admitted.
     pub(crate) fn add_successes(&mut self, successes: u64, generation: u64, now: Instant) {
         if successes > 0 {
-            self.own = OwnBreaker::default();
+            self.shadow_breaker = ShadowBreaker::default();
             self.unanswered.add_running(-successes.cast_signed());
             self.unanswered.on_answer();
         }
@@ -155,7 +155,7 @@ impl Gate {
     /// Records the outcome of a call, after those of all calls that have ended before it.
     pub(super) fn record(&mut self, call: Ticket, outcomes: Outcomes, now: Instant) {
         if outcomes.summary.successes > 0 {
-            self.own = OwnBreaker::default();
+            self.shadow_breaker = ShadowBreaker::default();
         }
         if self.count(call, &outcomes, now) {
             return;
@@ -164,7 +164,7 @@ impl Gate {
         let rule = FailureRule::of(&outcomes, &self.view.rules, &self.reporting);
         let kind = Kind::of(&outcomes.summary, rule.as_ref());
         if (kind == Kind::Failure && !self.spares(&outcomes)) || (kind == Kind::Slow && call.is_probe()) {
-            self.own.on_failure(self.view.rules.offline, now);
+            self.shadow_breaker.on_failure(self.view.rules.offline, now);
         }
         self.follow_offline_call(call, kind, now);
         match call.permit {
@@ -256,7 +256,7 @@ impl Gate {
         }
         self.count_in_window();
         // Do not wait for the regular report if this client's own rate would open the circuit.
-        if is_current && self.reporting.rates && self.own_rate.check(now) {
+        if is_current && self.reporting.rates && self.rate_alarm.check(now) {
             self.announce(Urgency::AtOnce);
         }
         self.follow_run(call, kind);
@@ -304,7 +304,7 @@ impl Gate {
         let Some(breaker) = self.offline.breaker(now).filter(|_| is_same_breaker) else {
             return self.follow_run(call, kind);
         };
-        // A wrong request does not open the breaker. As a probe, it shows that answers come again.
+        // A client error does not open the breaker. As a probe, it shows that answers come again.
         let outcomes = match (is_spared, permit) {
             (true, None) => Outcome::Ignored.into(),
             (true, Some(_)) => Outcome::Success.into(),
@@ -314,12 +314,12 @@ impl Gate {
         if transition != Transition::None {
             self.obeyed_state = Some(breaker.state());
             self.probes.on_transition(transition == Transition::Closed);
-            self.advice.reset();
+            self.retry_delay.reset();
             self.backoff = None;
         }
         if transition == Transition::Opened && !has_retry_after {
             // A time to retry that the dependency has stated is never shortened.
-            self.follow_own_breaker(now, now);
+            self.follow_shadow_breaker(now, now);
         }
         if transition == Transition::Closed {
             if decides_alone {
@@ -384,7 +384,7 @@ impl Gate {
             let reason = failure.reason.and_then(Reason::into_public);
             let reason = reason.unwrap_or_else(|| "the last calls of this client have failed".into());
             self.holds.begin(now + self.settings.acquire_timeout, reason);
-            self.own.open(self.view.rules.offline, now);
+            self.shadow_breaker.open(self.view.rules.offline, now);
         }
     }
 
@@ -414,9 +414,9 @@ impl Gate {
         now: Instant,
     ) {
         if outcomes.is_spared {
-            self.own_rate.add(generation, &of_successes(1), now);
+            self.rate_alarm.add(generation, &of_successes(1), now);
         } else if rule != Some(FailureRule::Ignored) {
-            self.own_rate.add(generation, &outcomes.summary, now);
+            self.rate_alarm.add(generation, &outcomes.summary, now);
         }
         self.pending.append(generation, outcomes, rule, &mut self.effects);
     }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 /// A call that begins before a probe has this age is its sibling.
 pub(super) const SIBLING_AGE: Duration = Duration::from_millis(100);
-/// A rejection is blamed if the probe is cancelled within this time after it.
-const BLAME_WINDOW: Duration = Duration::from_millis(250);
+/// A rejection counts as the cause if the probe is cancelled within this time after it.
+const CAUSE_WINDOW: Duration = Duration::from_millis(250);
 /// After this many late rounds, the next probe is a trial.
 const MAX_LATE_ROUNDS: u8 = 3;
 
@@ -75,9 +75,9 @@ impl Siblings {
     }
 
     /// Whether a rejected sibling explains why this probe is cancelled now.
-    fn is_blamed(&self, admitted_at: Instant, now: Instant) -> bool {
+    fn has_caused_cancellation(&self, admitted_at: Instant, now: Instant) -> bool {
         self.rejections.is_some_and(|last| {
-            last.unanswered > 0 && last.began < admitted_at + SIBLING_AGE && now <= last.at + BLAME_WINDOW
+            last.unanswered > 0 && last.began < admitted_at + SIBLING_AGE && now <= last.at + CAUSE_WINDOW
         })
     }
 
@@ -91,10 +91,10 @@ impl Siblings {
             // The trial has not succeeded, so the count begins again.
             _ if is_new_round && self.late_rounds == MAX_LATE_ROUNDS => {
                 self.late_rounds = 0;
-                self.unreliable_until = Some(now + BLAME_WINDOW);
+                self.unreliable_until = Some(now + CAUSE_WINDOW);
             }
             ProbeEnd::Failure => self.late_rounds = 0,
-            ProbeEnd::Cancelled if self.is_blamed(admitted_at, now) => self.keep_waiting = true,
+            ProbeEnd::Cancelled if self.has_caused_cancellation(admitted_at, now) => self.keep_waiting = true,
             ProbeEnd::Cancelled | ProbeEnd::CancelledAsFailure
                 if is_new_round && self.rejections.is_some() =>
             {

@@ -277,7 +277,7 @@ impl Gate {
             .view
             .shedding_rejection
             .as_ref()
-            .is_some_and(|advice| advice.is_down);
+            .is_some_and(|shedding| shedding.is_down);
         if call.is_probe() || is_stopped {
             let is_unrun = matches!(ending, Ending::Unrun);
             self.unrun_probes = if is_unrun {

@@ -14,8 +14,8 @@ use rand::RngExt;
 use super::gate::{Gate, Phase};
 use super::offline_breaker::OfflineBreaker;
 use super::offline_breaker::policy::as_declared;
-use super::own_breaker::OwnBreaker;
 use super::registration::Registration;
+use super::shadow_breaker::ShadowBreaker;
 use super::view::{CachedView, View, after_ms};
 use crate::outcome::secrets::fitting_reason;
 
@@ -137,7 +137,7 @@ impl Gate {
     pub(crate) fn accept_any_revision(&mut self) {
         self.registration.on_removed();
         self.defaults = None;
-        (self.heard_mode, self.offline_calls) = Default::default();
+        (self.last_known_mode, self.offline_calls) = Default::default();
         (
             self.view.revision,
             self.view.generation,
@@ -198,18 +198,22 @@ impl Gate {
         let mut breaker = OfflineBreaker::new(&self.name, &self.view, own.as_ref(), defaults, seed, now);
         if let Some((ends_at, reason)) = opening {
             breaker.suspend(ends_at, reason);
-            self.advice.reset();
+            self.retry_delay.reset();
         }
         self.watched_calls.set_limit(breaker.slow_call_duration(), now);
         self.offline.set_breaker(breaker);
         self.follow_mode(now);
     }
 
-    /// Shortens the open period from `began`, if the own breaker would probe earlier.
-    pub(super) fn follow_own_breaker(&mut self, began: Instant, now: Instant) {
+    /// Shortens the open period from `began`, if the shadow breaker would probe earlier.
+    pub(super) fn follow_shadow_breaker(&mut self, began: Instant, now: Instant) {
         if let Some((breaker, rules)) = self.offline.breaker(now).zip(self.view.rules.offline) {
             let passed = now.saturating_duration_since(began);
-            breaker.shorten(|period| self.own.pause(period, rules, began).saturating_sub(passed));
+            breaker.shorten(|period| {
+                self.shadow_breaker
+                    .pause(period, rules, began)
+                    .saturating_sub(passed)
+            });
         }
     }
 
@@ -220,7 +224,7 @@ impl Gate {
             return;
         }
         (self.offline.is_suspended, self.offline.suspended_at) = (true, suspension.revision);
-        self.own.open(self.view.rules.offline, now);
+        self.shadow_breaker.open(self.view.rules.offline, now);
         let mut text = "only the calls of this client fail".to_owned();
         if let Some(reason) = &suspension.reason {
             text.push_str(": ");
@@ -243,7 +247,7 @@ impl Gate {
     fn obey_view(&mut self, now: Instant) {
         self.view.end_ramp(now);
         self.pending.end_offline();
-        self.own_rate
+        self.rate_alarm
             .set_rules(self.view.rules.offline, self.view.generation);
         let is_new_generation = self.view.generation != self.generation;
         if is_new_generation {
@@ -251,7 +255,7 @@ impl Gate {
             self.probes
                 .on_transition(self.view.state == Some(StateName::Closed));
             if self.view.state != Some(StateName::HalfOpen) {
-                self.advice.reset();
+                self.retry_delay.reset();
             }
         }
         let view = &self.view;
@@ -261,7 +265,7 @@ impl Gate {
             self.offline.is_suspended = false;
         }
         if is_new_generation && view.state == Some(StateName::Closed) {
-            self.own = OwnBreaker::default();
+            self.shadow_breaker = ShadowBreaker::default();
         }
         if is_new_generation || view.state != Some(StateName::HalfOpen) {
             self.probes.end_unanswered();

@@ -101,7 +101,7 @@ pub(super) struct Rules {
     pub(super) hold_after: u32,
     pub(super) slow_limit: Option<Duration>,
     pub(super) classes: BTreeMap<String, v1::ViewClass>,
-    /// The thresholds of a breaker in this process, for the own rate and the own breaker.
+    /// The thresholds of a breaker in this process, for the own rate and the shadow breaker.
     pub(super) offline: Option<v1::OfflineRules>,
 }
 
@@ -190,7 +190,7 @@ impl Rules {
         class_entry(&self.classes, class?, true).map(|(_, rule)| *rule)
     }
 
-    /// Whether this class must not open the offline breaker: the cluster marks the wrong requests
+    /// Whether this class must not open the offline breaker: the cluster marks the client errors
     /// of an adaptive circuit as `implied`. With a failure rate, no class is spared.
     pub(super) fn spares(&self, class: Option<&Name>) -> bool {
         self.class(class).is_some_and(|rule| rule.implied)
@@ -327,9 +327,9 @@ impl CachedView {
         if self.shedding.is_some() {
             (rejection.cause, rejection.reason) = (RejectionCause::Shedding, self.shedding.clone());
             rejection.shedding_reason.clone_from(&self.shedding);
-            if let Some(advice) = &self.shedding_rejection {
-                rejection.retry_after = Some(advice.retry_after);
-                rejection.reason = advice.last_failure.clone().or(rejection.reason);
+            if let Some(shedding) = &self.shedding_rejection {
+                rejection.retry_after = Some(shedding.retry_after);
+                rejection.reason = shedding.last_failure.clone().or(rejection.reason);
             }
         }
         Some(rejection)

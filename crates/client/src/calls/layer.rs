@@ -215,7 +215,7 @@ impl<R> Classify<R, tonic::Status> for GrpcStatus {
 /// A failure with the times to retry in these headers.
 pub(crate) fn with_headers(reason: String, headers: Option<&http::HeaderMap>) -> Failure {
     Failure {
-        advised: headers.and_then(retry_after::advised),
+        retry_hint: headers.and_then(retry_after::hint),
         ..with_retry_after(reason, headers.and_then(retry_after::of_headers))
     }
 }
@@ -226,11 +226,11 @@ pub(crate) fn forbidden_for_now<'a>(
     status: http::StatusCode,
     headers: impl FnOnce() -> &'a http::HeaderMap,
 ) -> Option<Failure> {
-    let advised = (status == http::StatusCode::FORBIDDEN)
+    let retry_hint = (status == http::StatusCode::FORBIDDEN)
         .then(headers)
-        .and_then(retry_after::advised)?;
+        .and_then(retry_after::hint)?;
     Some(Failure {
-        advised: Some(advised),
+        retry_hint: Some(retry_hint),
         only_if_adaptive: true,
         ..Failure::new(status.to_string())
     })

@@ -187,7 +187,7 @@ mod tests {
                 classifier::MISTAKES.contains(&part)
                     || id.is_some_and(|id| id.parse::<u64>().is_ok())
             });
-            prop_assert_eq!(classifier::text_if_blamed(|| text.clone()).is_none(), is_by_caller && class.is_none());
+            prop_assert_eq!(classifier::text_if_failure(|| text.clone()).is_none(), is_by_caller && class.is_none());
         }
     }
 

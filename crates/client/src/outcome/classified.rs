@@ -51,7 +51,7 @@ impl Classified {
     /// reqwest or hyper cannot build or read from the caller, a task that was aborted, and a
     /// semaphore of tokio without a free permit.
     pub fn from_error(error: &(impl Error + ?Sized)) -> Self {
-        let Some(text) = classifier::text_if_blamed(|| reason::of_error(error)) else {
+        let Some(text) = classifier::text_if_failure(|| reason::of_error(error)) else {
             return Self::Ignore;
         };
         let origin = Origin::of(error, &text);
@@ -88,7 +88,7 @@ impl Classified {
 
     /// As [`Classified::from_error`], for an error that has only a text.
     pub(crate) fn of_text(error: &impl Display) -> Self {
-        classifier::text_if_blamed(|| reason::of_text(error)).map_or(Self::Ignore, Self::Failure)
+        classifier::text_if_failure(|| reason::of_text(error)).map_or(Self::Ignore, Self::Failure)
     }
 
     /// `failure` describes a failure with the given text, and states a reason if it changes that

@@ -22,7 +22,7 @@ pub(super) const MISTAKES: [&str; 5] = [
 ];
 
 /// The text that `display` makes of an error. `None`: the error is not that of the dependency.
-pub(crate) fn text_if_blamed(display: impl FnOnce() -> String) -> Option<String> {
+pub(crate) fn text_if_failure(display: impl FnOnce() -> String) -> Option<String> {
     NOT_MADE.set(None);
     let text = display();
     // After a status or a timeout, such a text can be the dependency's own.

@@ -48,7 +48,7 @@ pub struct Failure {
     /// Set if `reason` is the text of an error. `None`: the program has stated the reason.
     pub(crate) origin: Option<Origin>,
     /// The time to retry as a fact, which `honor_retry_after` does not read.
-    pub(crate) advised: Option<Duration>,
+    pub(crate) retry_hint: Option<Duration>,
     /// The provider's error codes, the most specific first.
     pub(crate) codes: Vec<String>,
     /// Whether the call is a success unless the circuit is adaptive.

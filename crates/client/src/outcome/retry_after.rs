@@ -20,7 +20,7 @@ pub(crate) fn of_headers(headers: &HeaderMap) -> Option<Duration> {
 }
 
 /// The header `retry-after-ms`, or else `Retry-After`.
-pub(crate) fn advised(headers: &HeaderMap) -> Option<Duration> {
+pub(crate) fn hint(headers: &HeaderMap) -> Option<Duration> {
     let ms = || {
         headers
             .get("retry-after-ms")?

@@ -35,7 +35,7 @@ pub(super) enum Origin {
 pub(super) type ReplySender = oneshot::Sender<Result<ItemReply, Error>>;
 
 impl Batch {
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         self.items.len() < MAX_REPORT_ITEMS && self.bytes < MAX_BATCH_BYTES
     }
 

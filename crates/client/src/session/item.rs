@@ -86,8 +86,8 @@ impl Item {
     pub fn with_metadata(mut self, key: impl AsRef<str>, value: impl AsRef<str>) -> Self {
         let metadata = &mut self.0.metadata;
         let (key, value) = (key.as_ref(), cut(value.as_ref(), MAX_METADATA_VALUE_BYTES));
-        let has_room = metadata.len() < MAX_METADATA_ENTRIES || metadata.get(key).is_some();
-        if (1..=MAX_METADATA_KEY_BYTES).contains(&key.len()) && has_room {
+        let has_capacity = metadata.len() < MAX_METADATA_ENTRIES || metadata.get(key).is_some();
+        if (1..=MAX_METADATA_KEY_BYTES).contains(&key.len()) && has_capacity {
             metadata.insert(key, value);
         }
         self

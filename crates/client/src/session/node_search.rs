@@ -41,7 +41,7 @@ const STALL: Duration = Duration::from_millis(10);
 /// The time between two requests to a node for all circuits, and what each circuit adds to it.
 const INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_PER_CIRCUIT: Duration = Duration::from_millis(2);
-/// It also grows by this many times `spread_ms`: a crowded node needs its processors to regain the
+/// It also grows by this many times `spread_ms`: a busy node needs its processors to regain the
 /// quorum.
 const SPREADS: u32 = 8;
 /// The time between an answer and a request for circuits that are new since.
@@ -148,11 +148,11 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The `spread_ms` of the last stream, if its node was crowded.
+    /// The `spread_ms` of the last stream, if its node was busy.
     fn spread(&self) -> Option<Duration> {
         self.sync
             .pool
-            .is_crowded()
+            .is_node_busy()
             .then(|| self.sync.pool.extra_time() / 2)
     }
 

@@ -319,7 +319,7 @@ impl ReportTask {
     fn next_batch(&mut self) -> Batch {
         let mut batch = Batch::default();
         batch.can_wait = !self.client.cannot_wait.swap(false, Ordering::Relaxed) && self.messages.is_empty();
-        while batch.has_room() {
+        while batch.has_capacity() {
             match self.messages.pop_front() {
                 Some(Message::Item(item, reply)) => batch.add(*item, Origin::Caller(reply)),
                 Some(Message::Flush(done)) => {
@@ -345,12 +345,12 @@ impl ReportTask {
     /// Adds the outcomes of the circuits. Returns false if the batch is full before.
     fn add_circuits(&mut self, batch: &mut Batch) -> bool {
         while let Some((circuit, kind)) = self.circuits.pop_front() {
-            let has_room = batch.has_room();
+            let has_capacity = batch.has_capacity();
             let take = |item| {
                 batch.add(Item(item), Origin::Circuit(circuit.clone()));
-                batch.has_room()
+                batch.has_capacity()
             };
-            if !(has_room && circuit.take_items(kind, take)) {
+            if !(has_capacity && circuit.take_items(kind, take)) {
                 self.circuits.push_front((circuit, kind));
                 return false;
             }

@@ -31,7 +31,7 @@ const RETURN_WITHIN: Duration = Duration::from_secs(30);
 /// Streams last for this long for each of their circuits, before new circuits replace them.
 const LIFETIME_PER_CIRCUIT: Duration = Duration::from_millis(2);
 /// The longest time that a stream lasts before new circuits replace it, reached with 1,000
-/// circuits. Only the `keep_ms` of a crowded node can be longer.
+/// circuits. Only the `keep_ms` of a busy node can be longer.
 const MAX_LIFETIME: Duration = Duration::from_secs(2);
 /// Calls wait for a first view. If `Sync` takes longer than this, new streams bring it.
 const MAX_FETCH_TIME: Duration = Duration::from_millis(500);
@@ -289,7 +289,7 @@ impl ViewSync<'_> {
         });
     }
 
-    /// Ends the offline state with the cached views, if the node is crowded. It sends what has
+    /// Ends the offline state with the cached views, if the node is busy. It sends what has
     /// changed. New streams of all its clients would cost it the quorum again.
     fn resume(&mut self) -> bool {
         let CacheSync {
@@ -307,7 +307,7 @@ impl ViewSync<'_> {
         let Some(streams) = self
             .streams
             .as_ref()
-            .filter(|streams| pool.is_crowded() && has_all(&streams.tags))
+            .filter(|streams| pool.is_node_busy() && has_all(&streams.tags))
         else {
             return false;
         };

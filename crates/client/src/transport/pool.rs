@@ -199,7 +199,7 @@ impl Pool {
     }
 
     /// Whether the node has a hundred clients or more. What all of them do at once can overload it.
-    pub(crate) fn is_crowded(&self) -> bool {
+    pub(crate) fn is_node_busy(&self) -> bool {
         self.extra_time() >= Duration::from_millis(200)
     }
 

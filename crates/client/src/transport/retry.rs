@@ -79,9 +79,9 @@ where
             left
         };
         let result = attempt(pool, &mut node, timeout, request.clone(), &send).await;
-        // That a short deadline has passed says nothing against a crowded node. If all its clients
+        // That a short deadline has passed says nothing against a busy node. If all its clients
         // left it, they would overload the next one.
-        let stays = pool.is_crowded()
+        let stays = pool.is_node_busy()
             && left < ATTEMPT_TIMEOUT + pool.extra_time()
             && deadline.saturating_duration_since(Instant::now()) <= 4 * DEADLINE_MARGIN;
         let last = match result {
@@ -115,7 +115,7 @@ where
         };
         tried += 1;
         // The watch leaves a node that has no leader for long.
-        let waits = pool.is_crowded() && matches!(last, LastError::NotApplied(Unavailable::NoLeader(_)));
+        let waits = pool.is_node_busy() && matches!(last, LastError::NotApplied(Unavailable::NoLeader(_)));
         if !stays && !waits {
             node = pool.advance(node);
         }

@@ -10,14 +10,16 @@ use tokio::time::{sleep, timeout};
 use crate::support::Cluster;
 
 /// Waits can differ by a tenth, which leaves room for a busy machine.
-const PATIENCE: Duration = Duration::from_secs(2);
+const CALLER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Begins a call that hangs every 100 ms, until one is rejected. Returns the text of that.
 async fn hang_until_rejected(circuit: &Circuit) -> String {
     let mut calls = JoinSet::new();
     loop {
         let circuit = circuit.clone();
-        calls.spawn(async move { timeout(PATIENCE, circuit.call(pending::<Result<(), String>>())).await });
+        calls.spawn(
+            async move { timeout(CALLER_TIMEOUT, circuit.call(pending::<Result<(), String>>())).await },
+        );
         sleep(Duration::from_millis(100)).await;
         while let Some(end) = calls.try_join_next() {
             if let Ok(Err(rejected @ CallError::Rejected { .. })) = end.unwrap() {

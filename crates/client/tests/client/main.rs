@@ -10,11 +10,11 @@
 mod abandoned;
 mod adaptive;
 mod allocations;
-mod blame;
 mod blocking;
 mod calls;
 mod deployments;
 mod edges;
+mod error_source;
 mod error_texts;
 mod facts;
 mod failover;

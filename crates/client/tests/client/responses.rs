@@ -1,4 +1,4 @@
-//! How the HTTP responses and the wrong requests of guarded calls count.
+//! How the HTTP responses and the client errors of guarded calls count.
 
 use std::time::Duration;
 
@@ -128,7 +128,7 @@ async fn the_own_rule_of_a_program_wins() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_offline_breaker_counts_no_wrong_request() {
+async fn the_offline_breaker_counts_no_client_error() {
     let adaptive = || Policy::new().adaptive(true);
     let duplicate = "duplicate key value violates unique constraint \"orders_pkey\"";
     for (policy, error, opens) in [

@@ -74,7 +74,7 @@ async fn a_circuit_that_the_cluster_refuses_later_has_a_local_breaker() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_circuit_without_room_keeps_the_policy_of_its_program() {
+async fn a_circuit_beyond_the_capacity_keeps_the_policy_of_its_program() {
     let cluster = Cluster::start(Options::default().with(&[("limits.max_circuits", "1")])).await;
     let settings = patient().endpoints([cluster.address(0).to_string()]);
     let client = settings.connect().await.unwrap();

@@ -158,7 +158,7 @@ fn siblings_wait_for_a_probe_once_their_rejection_has_cancelled_one() {
         if is_offline {
             circuit.gate.go_offline(circuit.now);
         }
-        // Only a call within 100 ms is a sibling, so only the second cancellation is blamed.
+        // Only a call within 100 ms is a sibling, so only the second rejection counts as a cause.
         for age_ms in [100, 99] {
             let cancelled = probe(&mut circuit);
             circuit.pass(age_ms);
@@ -223,7 +223,7 @@ fn after_three_late_cancellations_siblings_wait_for_one_probe() {
             circuit.gate.go_offline(circuit.now);
         }
         // The probes are cancelled after so many milliseconds: three late rounds, a failed trial,
-        // and then a cancellation within 250 ms, which is blamed.
+        // and then a cancellation within 250 ms, which the rejection has caused.
         let waiting =
             [251, 700, 700, 700, 250, 700, 700].map(|ms| round(&mut circuit, siblings, ms, Ending::Dropped));
         assert_eq!(waiting, [0, 0, 0, siblings, 0, siblings, siblings]);
@@ -249,7 +249,7 @@ fn late_rounds_count_across_openings_but_not_closings() {
 }
 
 #[test]
-fn advice_grows_after_the_open_period_and_delays_no_admission() {
+fn the_retry_delay_grows_after_the_open_period_and_delays_no_admission() {
     let ms = |rejection: Rejection| u64::try_from(rejection.retry_after.unwrap().as_millis()).unwrap();
     let mut circuit = closed(1, 1);
     for generation in [2, 4] {
@@ -261,7 +261,7 @@ fn advice_grows_after_the_open_period_and_delays_no_admission() {
         assert!((500..750).contains(&ms(circuit.reject())));
         circuit.on_status(&status(StateName::HalfOpen, generation + 1, generation + 1));
         probe(&mut circuit);
-        // The time that passes, and the least advice after it. With the last, advice begins again.
+        // The time that passes, and the shortest delay after it. With the last, it starts over.
         for (pause, least) in [
             (500, 1500),
             (1500, 4500),
@@ -271,8 +271,8 @@ fn advice_grows_after_the_open_period_and_delays_no_admission() {
         ] {
             circuit.pass(pause);
             let mut wait = circuit.wait();
-            let advice = ms(verdict(other_call(&mut circuit, &mut wait)).unwrap_err());
-            assert!((least..least * 3 / 2).contains(&advice), "{advice}");
+            let delay = ms(verdict(other_call(&mut circuit, &mut wait)).unwrap_err());
+            assert!((least..least * 3 / 2).contains(&delay), "{delay}");
         }
     }
 }

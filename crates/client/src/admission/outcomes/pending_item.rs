@@ -85,7 +85,7 @@ impl PendingItem {
     }
 
     /// Appends a stale item to this stale one. The totals need no order. Classes and facts stay as
-    /// far as they fit, because they show wrong requests.
+    /// far as they fit, because they show client errors.
     pub(in crate::admission) fn add_stale(&mut self, later: Self) {
         for (own, later) in [(&mut self.calls, later.calls), (&mut self.results, later.results)] {
             *own = CallResults {
@@ -131,7 +131,7 @@ impl PendingItem {
     }
 
     /// Whether all counts stay within the cluster's bound if these outcomes are added.
-    pub(in crate::admission) fn has_room(&self, added: &Summary) -> bool {
+    pub(in crate::admission) fn has_capacity(&self, added: &Summary) -> bool {
         [&self.calls, &self.results].into_iter().all(|own| {
             let sum = own.summary.then(added);
             let counts = [sum.failures, sum.successes, sum.ignored, sum.rejected, sum.slow];

@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_without_room_changes_no_rate() {
+    fn a_full_batch_changes_no_rate() {
         use Outcome::{Failure, Success};
         let mut circuit = with_policy(|policy| policy.failure_rate_threshold = 0.5);
         let mut taken = 0;

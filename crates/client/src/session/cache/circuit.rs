@@ -440,7 +440,7 @@ impl CachedCircuit {
         }
 
         let mut must_report = is_evicted && gate.collect(now);
-        if must_report && !state.is_queued && !client.has_room_for_evicted() {
+        if must_report && !state.is_queued && !client.has_capacity_for_evicted() {
             gate.drop_items();
             must_report = false;
         }

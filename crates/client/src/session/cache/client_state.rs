@@ -202,11 +202,11 @@ impl ClientState {
             }
             _ => text.clone(),
         };
-        let advised = failure
-            .advised
+        let retry_hint = failure
+            .retry_hint
             .or(failure.retry_after.filter(|time| !time.is_zero()));
         facts.retry_after_ms =
-            (advised.and_then(|time| time.as_millis().try_into().ok())).or(facts.retry_after_ms);
+            (retry_hint.and_then(|time| time.as_millis().try_into().ok())).or(facts.retry_after_ms);
         let has_facts = facts::are_worth_sending(&facts)
             && failure.class == own_class
             && own_class != Some(class::TIMEOUT);
@@ -235,7 +235,7 @@ impl ClientState {
     }
 
     /// Whether another circuit that has left the registry may wait for its last report.
-    pub(super) fn has_room_for_evicted(&self) -> bool {
+    pub(super) fn has_capacity_for_evicted(&self) -> bool {
         self.urgent.lock().len() < MAX_CIRCUITS
     }
 }

@@ -150,7 +150,7 @@ impl Registry {
         if let Some(circuit) = self.get_current(&mut current, name) {
             return Ok(circuit);
         }
-        let evicted = self.make_room(&mut current.map)?;
+        let evicted = self.evict_if_full(&mut current.map)?;
         let circuit = CachedCircuit::new(name.clone(), self.client.clone());
         // With the lock, so that a change for all circuits cannot miss this one.
         circuit.change(|gate, now| {
@@ -184,15 +184,15 @@ impl Registry {
         };
         let declared = self.declared.take(|name| scopes.contains(&name.scope));
         let unused = declared.iter().filter(|name| self.get(*name).is_none());
-        let room = MAX_REPORT_ITEMS.saturating_sub(used);
+        let capacity = MAX_REPORT_ITEMS.saturating_sub(used);
         unused
-            .take(room)
+            .take(capacity)
             .filter(|name| self.get_or_insert(name).is_ok())
             .count()
     }
 
     /// Removes and returns circuits if the map is full.
-    fn make_room(&self, map: &mut Map) -> Result<Vec<Arc<CachedCircuit>>, Error> {
+    fn evict_if_full(&self, map: &mut Map) -> Result<Vec<Arc<CachedCircuit>>, Error> {
         if map.len() < MAX_CIRCUITS {
             return Ok(Vec::new());
         }

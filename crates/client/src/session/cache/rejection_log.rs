@@ -35,7 +35,7 @@ struct Lines {
     unwritten: VecDeque<Line>,
     period_until: Option<Instant>,
     /// The lines that this period can still have.
-    room: u32,
+    capacity: u32,
     /// The circuits of this period that have no line.
     more_rejecting: u64,
     more_admitting: u64,
@@ -107,7 +107,7 @@ impl Rejections {
 
     fn tell(&mut self, name: &CircuitName, gate: &Gate, lines: &mut Lines, now: Instant) {
         if self.cause.is_some() {
-            (self.is_named, self.quiet_until) = (lines.room > 0, Some(now + PERIOD));
+            (self.is_named, self.quiet_until) = (lines.capacity > 0, Some(now + PERIOD));
         }
         let line = match self.cause.clone() {
             Some((cause, shedding_reason)) => Line::Rejects {
@@ -125,10 +125,10 @@ impl Rejections {
             None => Line::Admits(name.clone()),
         };
         match (self.is_named, &self.cause) {
-            // The last line about a circuit must come to be true, so it waits for room.
-            (true, _) if lines.room == 0 => return,
+            // The last line about a circuit must come to be true, so it waits for capacity.
+            (true, _) if lines.capacity == 0 => return,
             (true, _) => {
-                lines.room -= 1;
+                lines.capacity -= 1;
                 lines.unwritten.push_back(line);
             }
             (false, Some(_)) => lines.more_rejecting += 1,
@@ -143,7 +143,7 @@ impl Lines {
         if Some(now) < self.period_until {
             return;
         }
-        (self.period_until, self.room) = (Some(now + PERIOD), MAX_LINES);
+        (self.period_until, self.capacity) = (Some(now + PERIOD), MAX_LINES);
         if let count @ 1.. = std::mem::take(&mut self.more_rejecting) {
             self.unwritten.push_back(Line::MoreReject(count));
         }

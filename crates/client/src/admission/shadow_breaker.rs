@@ -1,5 +1,9 @@
-//! Shortens the offline breaker's open period after a failed probe. See "Own breaker" in
-//! docs/internals/mechanisms.md.
+//! Models the breaker that this process would have without Brama, to time its offline probes.
+//!
+//! The offline breaker can start open because the fleet's circuit was open. If a failed probe then
+//! blocked calls for a whole open period, the process could recover much later than with a breaker
+//! of its own. So the next probe comes when this model would admit one. The model itself never
+//! rejects a call. See "Shadow breaker" in docs/internals/mechanisms.md.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +16,7 @@ const SHORT_PAUSE: Duration = Duration::from_secs(5);
 
 /// The default is a closed breaker. Nothing counts while the cluster has sent no rules.
 #[derive(Debug, Default)]
-pub(super) struct OwnBreaker {
+pub(super) struct ShadowBreaker {
     /// The calls since the last success that the model would have admitted.
     attempts: u32,
     /// The calls since the last success that have really failed.
@@ -23,7 +27,7 @@ pub(super) struct OwnBreaker {
     window_until: Option<Instant>,
 }
 
-impl OwnBreaker {
+impl ShadowBreaker {
     pub(super) fn on_failure(&mut self, rules: Option<OfflineRules>, now: Instant) {
         self.add(1, 1, rules, now);
     }

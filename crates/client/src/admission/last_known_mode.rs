@@ -1,8 +1,8 @@
-//! Remembers the mode that a client obeys when it finds no working cluster.
+//! Remembers the newest mode, such as `forced_open`, that any node has reported for a circuit.
 //!
-//! The offline breaker obeys it, and reads it from the status that comes with the view.
-//!
-//! See "Heard modes" in docs/internals/mechanisms.md.
+//! The client ignores the views of a node without a quorum, because they can be far out of date. A
+//! mode is an operator's order and rarely changes, so the offline breaker still obeys the last
+//! known one. See "Last known mode" in docs/internals/mechanisms.md.
 
 use std::time::Instant;
 
@@ -10,7 +10,7 @@ use super::gate::{Gate, Phase};
 use super::view::{CachedView, KnownStatus, View};
 
 #[derive(Debug, Default)]
-pub(super) struct HeardMode {
+pub(super) struct LastKnownMode {
     revision: u64,
     /// The status that has the mode. `None`: the circuit has no mode.
     status: Option<KnownStatus>,
@@ -20,7 +20,7 @@ impl Gate {
     /// Takes only the mode of a view, from a node that need not have a quorum.
     pub(crate) fn on_mode(&mut self, view: &View, now: Instant) {
         let CachedView { revision, status, .. } = CachedView::of(view, now);
-        if revision <= self.heard_mode.revision.max(self.view.revision) {
+        if revision <= self.last_known_mode.revision.max(self.view.revision) {
             return;
         }
         let status = status.filter(|status| status.mode_id().is_some()).map(|status| {
@@ -31,7 +31,7 @@ impl Gate {
                 .filter(|known| known.mode_id() == status.mode_id());
             known.cloned().unwrap_or(status)
         });
-        self.heard_mode = HeardMode { revision, status };
+        self.last_known_mode = LastKnownMode { revision, status };
         self.follow_mode(now);
     }
 
@@ -43,7 +43,7 @@ impl Gate {
         }
     }
 
-    /// Gives the offline breaker the mode that applies. A heard one needs the lack of a view.
+    /// Gives the offline breaker the mode of the current view or, without one, the last known mode.
     pub(super) fn follow_mode(&mut self, now: Instant) {
         let status = match self.phase {
             Phase::Unknown | Phase::Offline => self.newest_status().cloned(),
@@ -54,10 +54,10 @@ impl Gate {
         }
     }
 
-    /// The status with the higher revision: the heard one, or that of the cached view.
+    /// The status with the higher revision: that of the last known mode, or that of the cached view.
     fn newest_status(&self) -> Option<&KnownStatus> {
-        match self.heard_mode.revision > self.view.revision {
-            true => self.heard_mode.status.as_ref(),
+        match self.last_known_mode.revision > self.view.revision {
+            true => self.last_known_mode.status.as_ref(),
             false => self.view.status.as_ref(),
         }
     }
@@ -96,7 +96,7 @@ mod tests {
         }
     }
 
-    fn hear(circuit: &mut Test, status: &CircuitStatus) {
+    fn receive(circuit: &mut Test, status: &CircuitStatus) {
         circuit.gate.on_mode(&view(status), circuit.now);
     }
 
@@ -108,7 +108,7 @@ mod tests {
             let mut circuit = Test::new(OnUnreachable::default());
             let mut wait = circuit.wait();
             circuit.gate.on_no_quorum(circuit.now);
-            hear(&mut circuit, &forced_open(5));
+            receive(&mut circuit, &forced_open(5));
             assert!(matches!(circuit.poll(&mut wait), Next::Wait(_)));
             end(&mut circuit);
             let next = circuit.poll(&mut wait);
@@ -120,25 +120,25 @@ mod tests {
     fn the_highest_revision_sets_and_lifts_the_mode_and_nothing_else() {
         let mut circuit = closed(1, 5);
         circuit.gate.go_offline(circuit.now);
-        hear(&mut circuit, &forced_open(4));
+        receive(&mut circuit, &forced_open(4));
         circuit.call(Outcome::Success);
-        hear(&mut circuit, &forced_open(7));
-        hear(&mut circuit, &status(StateName::Closed, 1, 6));
+        receive(&mut circuit, &forced_open(7));
+        receive(&mut circuit, &status(StateName::Closed, 1, 6));
         assert_eq!(circuit.reject().cause, RejectionCause::Forced);
-        hear(&mut circuit, &status(StateName::Open, 2, 8));
+        receive(&mut circuit, &status(StateName::Open, 2, 8));
         assert!(!circuit.admit().is_probe());
     }
 
     #[test]
-    fn a_mode_keeps_its_end_when_it_is_heard_again() {
+    fn a_mode_keeps_its_end_when_it_is_received_again() {
         let mut circuit = closed(1, 1);
         circuit.on_status(&forced_open(2));
         circuit.gate.go_offline(circuit.now);
         circuit.pass(59_000);
-        hear(&mut circuit, &forced_open(3));
+        receive(&mut circuit, &forced_open(3));
         circuit.reject();
         circuit.pass(1001);
-        hear(&mut circuit, &forced_open(4));
+        receive(&mut circuit, &forced_open(4));
         circuit.admit();
     }
 
@@ -146,7 +146,7 @@ mod tests {
     fn a_newer_view_and_another_cluster_replace_the_mode() {
         for (revision, is_replaced, passes) in [(4, false, false), (6, false, true), (4, true, true)] {
             let mut circuit = closed(1, 1);
-            hear(&mut circuit, &forced_open(5));
+            receive(&mut circuit, &forced_open(5));
             if is_replaced {
                 circuit.gate.accept_any_revision();
             }

@@ -13,7 +13,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(100);
 const BUCKETS: u32 = 10;
 
 #[derive(Debug, Default)]
-pub(in crate::admission) struct OwnRate {
+pub(in crate::admission) struct RateAlarm {
     /// `None`: no rate opens the circuit.
     rules: Option<v1::OfflineRules>,
     generation: u64,
@@ -31,7 +31,7 @@ struct Bucket {
     failures: u64,
 }
 
-impl OwnRate {
+impl RateAlarm {
     /// Sets the rules and the generation. If either has changed, the calls so far are forgotten.
     pub(in crate::admission) fn set_rules(&mut self, rules: Option<v1::OfflineRules>, generation: u64) {
         let rules = rules.filter(|rules| rules.rate > 0.0);
@@ -138,7 +138,7 @@ mod tests {
             window_ms: 1000,
             ..Default::default()
         };
-        let mut rate = OwnRate::default();
+        let mut rate = RateAlarm::default();
         rate.set_rules(Some(rules), 1);
         let began = start();
         let mut fail = |generation, after| {

@@ -1,5 +1,8 @@
-//! Computes the time to retry of a call that is rejected after the open period. See "Advice" in
-//! docs/internals/mechanisms.md.
+//! Computes the `retry_after` of a call that is rejected after the open period has ended.
+//!
+//! Jobs that obey `retry_after` all return when the open period ends, but only one of them can be
+//! the probe. The delay for the others grows while the probe runs, so that they do not use up their
+//! attempts. See "Retry delay" in docs/internals/mechanisms.md.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -7,22 +10,22 @@ use std::time::{Duration, Instant};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
-/// The first advice, before the random factor.
+/// The first delay, before the random factor.
 const SHORTEST: Duration = Duration::from_millis(500);
-/// The advice stops growing here, before the random factor.
+/// The delay stops growing here, before the random factor.
 const LONGEST: Duration = Duration::from_secs(20);
-/// The advice begins again after this time without a rejection, once all advised times have passed.
+/// The delay starts over if no call is rejected for this long after the last suggested retry.
 const IDLE: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
-pub(super) struct Advice {
-    /// The time from the first rejection to the last advised retry.
+pub(super) struct RetryDelay {
+    /// The time from the first rejection to the last suggested retry.
     span: Option<Range<Instant>>,
-    /// Separate, so that advice changes no decision of a simulation with a fixed seed.
+    /// Separate, so that these delays change no decision of a simulation with a fixed seed.
     random: SmallRng,
 }
 
-impl Advice {
+impl RetryDelay {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             span: None,
@@ -39,7 +42,7 @@ impl Advice {
         time
     }
 
-    /// Lets the advice begin again, because the circuit has opened or closed.
+    /// Starts over with the shortest delay, because the circuit has opened or closed.
     pub(super) fn reset(&mut self) {
         self.span = None;
     }
