@@ -20,8 +20,9 @@ use super::offline_calls::LastOfflineCalls;
 use super::outcomes::PendingOutcomes;
 use super::probes::Probes;
 use super::ready::Backoff;
-use super::recorder::Counted;
+use super::recorder::consecutive_failures::Streak;
 use super::recorder::rate_alarm::RateAlarm;
+use super::recorder::report_buffer::Counted;
 use super::recorder::sampler::Sampler;
 use super::registration::Registration;
 use super::retry_delay::RetryDelay;
@@ -148,6 +149,8 @@ pub struct Gate {
 
     /// How the view wants outcomes reported. The gate clears `next_success` at that success.
     pub(super) reporting: v1::Reporting,
+    /// The consecutive failures of each rule, until a success or the start of a hold.
+    pub(super) streaks: Vec<Streak>,
     /// Whether a call has failed since the last success, in the current generation.
     pub(super) has_failed: bool,
     /// Whether the next success ends consecutive failures, of this client or of others.
@@ -201,6 +204,7 @@ impl Gate {
                 failures: true,
                 ..Default::default()
             },
+            streaks: Vec::new(),
             has_failed: false,
             success_matters: false,
             counted: Counted::default(),

@@ -125,7 +125,7 @@ impl Gate {
 
     /// After a pause of the process, the view may be out of date, so calls wait for the next one.
     pub(crate) fn await_view(&mut self, now: Instant) {
-        self.end_own_runs();
+        self.end_streaks();
         if self.phase != Phase::Offline {
             self.first_wait = None;
             self.leave_view(Phase::Unknown, now);
@@ -251,7 +251,7 @@ impl Gate {
             .set_rules(self.view.rules.offline, self.view.generation);
         let is_new_generation = self.view.generation != self.generation;
         if is_new_generation {
-            self.end_own_runs();
+            self.end_streaks();
             self.probes
                 .on_transition(self.view.state == Some(StateName::Closed));
             if self.view.state != Some(StateName::HalfOpen) {

@@ -1,5 +1,9 @@
-//! Asks for a regular report at once when this client's own calls reach the failure rate that opens
-//! the circuit. See "When to report" in docs/internals/mechanisms.md.
+//! Sends the regular report early when this client's own failure rate reaches the policy's
+//! threshold.
+//!
+//! The cluster computes rates only from regular reports, which come about once per second. Without
+//! this alarm, a dead dependency would get calls for longer than with a breaker in the process. See
+//! "When to report" in docs/internals/mechanisms.md.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

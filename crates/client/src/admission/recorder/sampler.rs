@@ -1,7 +1,17 @@
-//! Chooses the calls that count for consecutive failures in a large fleet. See "Sampling" in
-//! docs/internals/mechanisms.md.
+//! Chooses the random calls that a client in a large fleet reports at once and in order.
+//!
+//! Such a fleet cannot report every call at once. If it reported only failures at once, they would
+//! overtake the successes between them and look consecutive. So only sampled calls count as
+//! consecutive failures. See "Sampling" in docs/internals/mechanisms.md.
 
+use std::time::Instant;
+
+use brama_core::report::{Outcome, Summary};
 use rand::RngExt;
+
+use crate::admission::failure_rule::Kind;
+use crate::admission::gate::{Gate, reported};
+use crate::admission::schedule::Urgency;
 
 /// 2^32 divided by the golden ratio. Its multiples are spread evenly, like random numbers.
 const STEP: u32 = 0x9e37_79b9;
@@ -31,8 +41,28 @@ impl Sampler {
     }
 
     /// Whether a call is sampled, with the probability `factor` times the share.
-    pub(in crate::admission) fn samples(self, factor: f64, random: &mut impl RngExt) -> bool {
+    fn samples(self, factor: f64, random: &mut impl RngExt) -> bool {
         f64::from(random.random::<u32>()) < f64::from(self.threshold) * factor
+    }
+}
+
+impl Gate {
+    /// Decides at random whether an outcome of this kind is sampled.
+    pub(super) fn samples(&mut self, kind: Kind) -> bool {
+        let factor = match kind {
+            Kind::Success => 1.0,
+            Kind::Failure => self.reporting.failure_factor,
+            Kind::Slow | Kind::Ignored => return false,
+        };
+        self.sampler.samples(factor, &mut self.random)
+    }
+
+    /// Marks a success that is already counted as sampled, and asks for an early report.
+    pub(crate) fn sample_success(&mut self, generation: u64, now: Instant) {
+        self.collect(now);
+        self.pending
+            .mark_sampled(reported(generation), &Summary::of(Outcome::Success));
+        self.announce(Urgency::Early);
     }
 }
 
