@@ -1,4 +1,7 @@
-//! Gives each call that shedding rejects its own time to retry. See "Shedding" in
+//! Gives each call that load shedding rejects a different `retry_after`.
+//!
+//! With equal delays, the rejected jobs would return together and be rejected again. So they get
+//! delays as if they stood in a queue, of which only the end is stored. See "Shedding" in
 //! docs/internals/mechanisms.md.
 
 use std::time::{Duration, Instant};

@@ -1,5 +1,8 @@
-//! The fields of a gate, and simple questions about them. The neighbouring modules add the methods
-//! that decide and count. See "Gates and views" in docs/internals/mechanisms.md.
+//! Defines [`Gate`], which holds everything that one client knows about one circuit.
+//!
+//! This module has its fields and simple queries. The neighbouring modules add the methods that
+//! apply the cluster's views, decide about calls and record their outcomes. See "Gates and views"
+//! in docs/internals/mechanisms.md.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

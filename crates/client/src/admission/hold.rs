@@ -1,8 +1,9 @@
-//! Stops the calls of this client as soon as its own failures would open the circuit.
+//! Makes new calls wait while the cluster decides whether this client's failures open the circuit.
 //!
-//! The fake cluster has no holds, because programs' tests count calls.
-//!
-//! See "Hold" in docs/internals/mechanisms.md.
+//! Only the cluster opens a circuit, and a report takes a round trip, in which a busy process could
+//! send thousands of calls to a dead dependency. The wait is called a hold. The fake cluster asks
+//! for no holds, so that a program's tests can predict the number of calls. See "Hold" in
+//! docs/internals/mechanisms.md.
 
 use std::sync::Arc;
 use std::time::Instant;

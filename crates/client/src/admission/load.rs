@@ -1,10 +1,10 @@
-//! Counts and times the calls of an adaptive circuit, and obeys its limit.
+//! Measures the concurrency and latency of an adaptive circuit's calls, and enforces its
+//! concurrency limit.
 //!
 //! Measuring a call needs the circuit's lock and the clock. That cost matters only for very quick
-//! calls, whose dependency is not overloaded. So without a limit, a run of such calls takes the
-//! fast path until the next report.
-//!
-//! See "Limit" in docs/internals/mechanisms.md.
+//! calls, whose dependency is not overloaded. So while there is no limit, several such calls in a
+//! row send the circuit back to the fast path until the next report. See "Limit" in
+//! docs/internals/mechanisms.md.
 
 use std::time::{Duration, Instant};
 

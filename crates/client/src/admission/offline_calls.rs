@@ -1,5 +1,9 @@
-//! Tells the cluster what the calls have shown while the client decided alone. See "Offline probes"
-//! in docs/internals/mechanisms.md.
+//! Tells the cluster about a recovery that this client saw while it was offline.
+//!
+//! The probes of the offline breaker have no permit, so their ordinary report cannot close the
+//! fleet's circuit. If no further call came, the circuit would stay half-open and its incident
+//! would not resolve. So the client sends one extra item when it is online again. See "Offline
+//! probes" in docs/internals/mechanisms.md.
 
 use std::time::Instant;
 

@@ -1,5 +1,8 @@
-//! The outcomes of one circuit that wait for their report, in their order. See "Items" in
-//! docs/internals/mechanisms.md.
+//! The queue of report items that one circuit has not sent yet.
+//!
+//! An item sums up consecutive outcomes. A new one begins wherever the cluster must tell outcomes
+//! apart to decide as if it had received them one by one. The queue is bounded, so a long outage of
+//! the cluster cannot fill the memory. See "Items" in docs/internals/mechanisms.md.
 
 pub(crate) mod item_details;
 pub(super) mod pending_item;

@@ -1,5 +1,9 @@
-//! Gathers the evidence by which the calls beside a probe wait for it. In Rust, `try_join!` cancels
-//! probes in this way. See "Siblings" in docs/internals/mechanisms.md.
+//! Decides whether calls that begin together with a probe wait for it instead of being rejected.
+//!
+//! A task group such as `try_join!` cancels all its calls when one is rejected. That cancels the
+//! probe too, so the circuit would never close. Most programs want their rejections at once, so
+//! these calls, the probe's siblings, wait only after the client has seen such a cancellation. See
+//! "Siblings" in docs/internals/mechanisms.md.
 
 use std::time::{Duration, Instant};
 

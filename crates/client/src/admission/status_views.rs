@@ -1,8 +1,9 @@
-//! Makes views from the messages of the cluster that have none: the status in the response to a
-//! request such as `Register`, and the reply to a reported item.
+//! Derives a view from a response that has only a circuit's status or state, such as the response
+//! to `Register` or the reply to a reported item.
 //!
-//! [`brama_proto::view`] makes them with the code that a node uses for a small fleet. See "Gates
-//! and views" in docs/internals/mechanisms.md.
+//! The client can then obey a change without waiting for its stream. [`brama_proto::view`] builds
+//! these views with the same code as a node of a small fleet. See "Gates and views" in
+//! docs/internals/mechanisms.md.
 
 use std::sync::Arc;
 

@@ -1,5 +1,9 @@
-//! Throttles the calls of this process while all are cancelled after the same wait, as in a hang
-//! under an outer timeout. See "Cancelled calls" in docs/internals/mechanisms.md.
+//! Limits this process to about one call at a time while the dependency seems to hang.
+//!
+//! If the program's timeout is outside the guarded call, the client sees a hang only as calls that
+//! are all cancelled after the same wait. Cancellations never count against the dependency, so the
+//! circuit stays closed, and only this throttle keeps calls from piling up. See "Cancelled calls"
+//! in docs/internals/mechanisms.md.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,8 @@
-//! The ticket of an admitted call, and how the call's end counts: as slow, as cancelled, or as
-//! excused by lost time. See "Decide" and "Stalls" in docs/internals/mechanisms.md.
+//! Tracks an admitted call with a [`Ticket`], and decides how the call counts when it ends.
+//!
+//! A call can count as slow while it still runs. A timeout is ignored if the client's own wait or a
+//! process pause used up too much of the call's time, because that says nothing about the
+//! dependency. See "Decide" and "Stalls" in docs/internals/mechanisms.md.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;

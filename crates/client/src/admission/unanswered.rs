@@ -1,5 +1,8 @@
-//! Follows the calls that get no answer: feeds the [throttle](super::throttle), and counts them for
-//! the status of the circuit. See "Cancelled calls" in docs/internals/mechanisms.md.
+//! Tracks calls that the program cancels before the dependency answers.
+//!
+//! They do not count as failures, but they can be the only sign of a hang. So they feed the
+//! [throttle](super::throttle), and the cluster gets their number for the circuit's status. See
+//! "Cancelled calls" in docs/internals/mechanisms.md.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,9 @@
-//! The view of a circuit. [`View`] is the message as it arrives, and [`CachedView`] is the form
-//! from which calls are decided. See "Gates and views" in docs/internals/mechanisms.md.
+//! A view is the message in which a node tells a client how to treat a circuit: whether to admit
+//! calls, when to report them, and how to decide offline.
+//!
+//! [`View`] is the message as it arrives. [`CachedView`] is the form from which calls are decided,
+//! with durations converted to local deadlines. See "Gates and views" in
+//! docs/internals/mechanisms.md.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

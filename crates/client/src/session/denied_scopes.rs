@@ -1,4 +1,5 @@
-//! The scopes that the token lacks, so that the log names each one once.
+//! Remembers the scopes for which the cluster has refused this client's token, so that the log
+//! warns of each scope once instead of at every request.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! The task that keeps the cached circuits up to date, and its plan for the next watch. [`watcher`]
-//! reads the streams.
+//! The background task that keeps the cached circuits up to date. It decides when to open new
+//! streams of views and for which circuits, and [`watcher`] reads them.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Logs once why a circuit does not have the policy that the program declares.
+//! Logs, once for each circuit, why the policy that the program declares does not apply.
 //!
-//! The node decides that, and sends a note. A node that lags sends none, so the client then
-//! compares the policies itself.
+//! The node usually explains that in a note. A node that is behind the leader sends none, so the
+//! client then compares the policies itself.
 
 use brama_core::policy::{EffectivePolicy, Policy};
 use brama_proto::convert::escaped;

@@ -1,9 +1,11 @@
 //! Fills the field `sample` of items, so that the timing of reports does not distort a rate.
 //!
-//! An item has a slow call in `calls` when it becomes slow, and in `results` when it ends. Each of
-//! the two has its own sample.
+//! Failures are reported earlier than successes, which would make a failure rate look too high. So
+//! the cluster computes rates only from `sample`, which is empty in an early report, and has all
+//! calls since the previous regular report in a regular one.
 //!
-//! See "Sampling" in docs/internals/mechanisms.md.
+//! An item has a slow call in `calls` when it becomes slow, and in `results` when it ends. Each of
+//! the two has its own sample. See "Sampling" in docs/internals/mechanisms.md.
 
 use std::collections::VecDeque;
 

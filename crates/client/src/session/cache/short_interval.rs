@@ -1,4 +1,5 @@
-//! The interval of regular reports for circuits that need them more often than the others.
+//! Tracks the shortest report interval that the view of any circuit asks for, and wakes the report
+//! task when it gets shorter. A circuit with a short window needs reports more often than usual.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! What calls and the watch tell the search for a node (`session::node_search`).
+//! The state that tells `session::node_search` when to ask further nodes for views: whether the
+//! client has a working stream, and how long calls can wait for one.
 
 use std::time::Duration;
 
