@@ -36,7 +36,6 @@ mod hold;
 mod last_known_mode;
 mod load;
 mod offline_breaker;
-mod offline_calls;
 pub(crate) mod outcomes;
 mod probes;
 mod ready;

@@ -305,7 +305,6 @@ impl Gate {
         if self.phase == Phase::HalfOpen {
             self.offline.drop_breaker();
             self.obeyed_state = self.view.state;
-            self.end_offline_calls();
         }
         self.effects.wakes = true;
         if !admission.admitted {

@@ -19,7 +19,6 @@ use super::hold::Holds;
 use super::last_known_mode::LastKnownMode;
 use super::load::LoadMeter;
 use super::offline_breaker::Offline;
-use super::offline_calls::LastOfflineCalls;
 use super::outcomes::PendingOutcomes;
 use super::probes::Probes;
 use super::ready::Backoff;
@@ -146,7 +145,6 @@ pub struct Gate {
     pub(super) probes: Probes,
     pub(super) offline: Offline,
     pub(super) last_known_mode: LastKnownMode,
-    pub(super) offline_calls: LastOfflineCalls,
     pub(super) shadow_breaker: ShadowBreaker,
     pub(crate) registration: Registration,
 
@@ -199,7 +197,6 @@ impl Gate {
             probes: Probes::default(),
             offline: Offline::default(),
             last_known_mode: LastKnownMode::default(),
-            offline_calls: LastOfflineCalls::default(),
             shadow_breaker: ShadowBreaker::default(),
             registration: Registration::default(),
             // Without a view, failures are reported at once.

@@ -45,7 +45,6 @@ impl Gate {
         if (kind == Kind::Failure && !self.spares(&outcomes)) || (kind == Kind::Slow && call.is_probe()) {
             self.shadow_breaker.on_failure(self.view.rules.offline, now);
         }
-        self.follow_offline_call(call, kind, now);
         match call.permit {
             // The call is a probe. The whole fleet waits for its outcome.
             HeldPermit::Cluster(permit) => {

@@ -12,6 +12,7 @@ use brama_proto::v1;
 use rand::RngExt;
 
 use super::gate::{Gate, Phase};
+use super::last_known_mode::LastKnownMode;
 use super::offline_breaker::OfflineBreaker;
 use super::offline_breaker::policy::as_declared;
 use super::registration::Registration;
@@ -137,7 +138,7 @@ impl Gate {
     pub(crate) fn accept_any_revision(&mut self) {
         self.registration.on_removed();
         self.defaults = None;
-        (self.last_known_mode, self.offline_calls) = Default::default();
+        self.last_known_mode = LastKnownMode::default();
         (
             self.view.revision,
             self.view.generation,
@@ -291,9 +292,6 @@ impl Gate {
         self.effects.registers |= view.state.is_some() && self.registration.on_registered();
         (self.effects.has_view, self.effects.wakes) = (true, true);
         self.follow_mode(now);
-        if !self.probes.is_offline(now) {
-            self.end_offline_calls();
-        }
         self.review_backoff(now);
     }
 }

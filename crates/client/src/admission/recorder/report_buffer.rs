@@ -110,18 +110,14 @@ impl Gate {
                 (details.load, details.calls_per_pick) = (load, calls_per_pick(share));
             }
             if !take(item) {
-                if !self.pending.items.is_empty() || self.has_offline_item() {
+                if !self.pending.items.is_empty() {
                     return false;
                 }
                 // The next regular report can tell of unanswered calls.
                 is_regular = false;
             }
         }
-        let has_capacity = self.take_offline_item(now).is_none_or(&mut take);
-        if has_capacity
-            && is_regular
-            && let Some(item) = self.take_unanswered_item(now)
-        {
+        if is_regular && let Some(item) = self.take_unanswered_item(now) {
             take(item);
         }
         // All outcomes are in this batch, so its answer ends a hold and the wait for a probe.
