@@ -142,11 +142,6 @@ pub fn token_limit_reached(
     with_metadata(Code::ResourceExhausted, reason, message, metadata.into())
 }
 
-/// A request larger than [`MAX_REQUEST_BYTES`].
-pub fn too_large(message: impl Into<String>) -> Status {
-    limit_reached(ErrorReason::RequestTooLarge, MAX_REQUEST_BYTES as u64, message)
-}
-
 /// The existing circuit is attached as a detail of its own, beside the reason.
 fn already_registered(mut circuit: v1::Circuit, message: String) -> Status {
     if circuit.encoded_len() > MAX_CIRCUIT_BYTES {

@@ -114,16 +114,6 @@ pub fn shedding(message: &v1::Shedding) -> Option<Shedding> {
     })
 }
 
-/// A share of calls for people: "0.52%" or "45%". Only 1 is "100%".
-pub fn share_text(share: f64) -> String {
-    match share * 100.0 {
-        percent if percent < 0.01 => "under 0.01%".to_owned(),
-        percent if percent < 1.0 => format!("{percent:.2}%"),
-        percent if percent < 100.0 => format!("{:.0}%", percent.min(99.0)),
-        _ => "100%".to_owned(),
-    }
-}
-
 /// Reads an incident that a node sent. A rule that only a newer node knows is unknown.
 pub fn incident(message: &v1::Incident) -> Incident {
     let kind = RuleKind::ALL.into_iter().find(|kind| kind.name() == message.rule);
