@@ -56,14 +56,18 @@ build_commit() {
   sed -i '/^\[profile\./,$d' "$source/Cargo.toml"
   sed -n '/^\[profile\./,$p' Cargo.toml >> "$source/Cargo.toml"
   if [ "$2" = debug ]; then
-    # The selection of the current build, so that both use the same compiled dependencies.
+    # The versions and the selection of the current build, so that both use the same compiled
+    # dependencies. Cargo adapts the lock file to the old members.
+    cp Cargo.lock "$source"
     flags+=(--test start --no-default-features)
     # Few tests run this node, so optimizing our own crates would take longer than it saves.
     flags+=(--config=profile.test.package.brama-{control,core,fleet,history,node,proto,raft}.opt-level=0)
+  else
+    flags+=(--locked)
   fi
   # The wrapper gives the old crates other file names than the current ones, even with one version.
   (cd "$source" && CARGO_BUILD_BUILD_DIR=$target RUSTC_WORKSPACE_WRAPPER=/usr/bin/env \
-    cargo build --workspace --bin brama "${flags[@]}" --locked --quiet --target-dir "$kept/target") || return
+    cargo build --workspace --bin brama "${flags[@]}" --quiet --target-dir "$kept/target") || return
   rm -rf "$source"
   cp "$kept/target/$2/brama" "$commit_binary.$$" && mv "$commit_binary.$$" "$commit_binary"
 }
