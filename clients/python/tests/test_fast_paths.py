@@ -12,7 +12,8 @@ import pytest
 
 from brama import Client, Policy, Rejected
 from brama._admission.gate import Gate
-from brama._admission.recorder import Recorder
+from brama._admission.recorder.recorder import Recorder
+from brama._admission.recorder.report_buffer import ReportBuffer
 from brama._admission.shared import Shared
 from brama._admission.ticket import Running
 from brama._base.wire import Json
@@ -77,7 +78,7 @@ def history(report: Json, seed: int) -> list[object]:
 @pytest.mark.parametrize("report", REPORTS, ids=str)
 def test_a_streak_changes_no_report(report: Json, monkeypatch: pytest.MonkeyPatch) -> None:
     # No outcome becomes old, however slow the machine is.
-    monkeypatch.setattr(Recorder, "old_before", lambda *_: 0)
+    monkeypatch.setattr(ReportBuffer, "old_before", lambda *_: 0)
     monkeypatch.setattr("brama._admission.shared.real_time", lambda: 1.0)
     fast = [history(report, seed) for seed in range(2)]
     monkeypatch.setattr(Recorder, "begin_streak", lambda *_: None)

@@ -1,4 +1,4 @@
-"""What a limited circuit gives as its retry delay, and for how long an outer call shares its slot."""
+"""The retry delay of a limited circuit, and for how long an outer call shares its slot."""
 
 from math import inf
 

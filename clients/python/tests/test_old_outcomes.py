@@ -5,7 +5,6 @@ from math import inf
 from test_facts import ApiError
 
 from brama import Client, Policy
-from brama._admission.outcomes import Outcomes
 from brama._admission.view import Reporting
 from brama._outcome.verdict import Facts, Failure
 from support import fail
@@ -23,22 +22,22 @@ def test_old_wrong_requests_stay_wrong_requests(client: Client) -> None:
             fail(circuit, error)
             circuit.call(int)
         gate.recorder.settle(gate.shared.now())
-        gate.recorder.outcomes.expire(inf)
-        assert gate.recorder.outcomes.old.summary.counts["failures"] == 8
+        gate.recorder.buffer.expire(inf)
+        assert gate.recorder.buffer.old.summary.counts["failures"] == 8
     status = circuit.status()
     assert (status.failures, status.data["wrong_requests"], client.health().dropped) == (8, 6, 0)
 
 
-def test_the_old_item_keeps_classes_and_facts_within_its_bounds() -> None:
-    outcomes = Outcomes()
+def test_the_old_item_keeps_classes_and_facts_within_its_bounds(brama_client: Client) -> None:
+    buffer = brama_client.circuit("pay")._gate().recorder.buffer
     for number in [0, *range(40)]:
         failure = Failure("boom", f"Error{number}", None)
         failure.facts = Facts(402, (f"code{number}",))
-        item = outcomes.item_for(1, "", failure, "", 0)
+        item = buffer.item_for(1, "", failure, "", 0)
         item.add("failures", 1, failure)
         item.facts.add(failure, 1)
-        outcomes.expire(1)
-    [(_, old)] = outcomes.take(Reporting({}), 1, regular=True)
+        buffer.expire(1)
+    [(_, old)] = buffer.take(Reporting({}), 1, regular=True)
     expected = {f"Error{number}": 1 if number else 2 for number in range(16)}
     assert (old["generation"], old["summary"]["failures"], old["classes"]) == (0, 41, expected)
     assert {entry["class"]: entry["failures"] for entry in old["facts"]} == expected

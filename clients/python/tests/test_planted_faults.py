@@ -46,9 +46,9 @@ FAULTS = {
         "'probes_in_flight': 1",
     ),
     "all failures sampled": Fault(
-        "_admission/recorder.py",
+        "_admission/recorder/sampler.py",
         "report.failure_factor if",
-        "inf if",
+        "1e300 if",
         "fleet/*alike",
         "'bias'",
     ),

@@ -22,7 +22,7 @@ from .backlog import Backlog
 from .offline_breaker import OfflineBreaker
 from .permits import Permits
 from .readiness import Readiness
-from .recorder import Recorder
+from .recorder.recorder import Recorder
 from .registration import Registration
 from .rejection_log import Rejections
 from .shared import Shared
@@ -205,7 +205,7 @@ class Gate:
         if now >= self.permits.return_at:
             self.permits.give_back(now)
         self.refresh(now)
-        return min(self.timers.next_at, self.permits.return_at, self.recorder.check(now))
+        return min(self.timers.next_at, self.permits.return_at, self.recorder.rate_alarm.check(now))
 
     def refresh(self, now: float) -> None:
         """Turns the fast path and quiet counting on if all calls are admitted, and else off."""
@@ -359,7 +359,7 @@ class Gate:
         """Forgets the revisions and generations of a cluster that a restore has replaced."""
         self.recorder.settle(self.shared.now())
         # The waiting outcomes count only in the new cluster's statistics, and change no state.
-        self.recorder.outcomes.expire(inf)
+        self.recorder.buffer.expire(inf)
         self.recorder.offline_calls.clear()
         self.registration.start_over()
         self.state.view.tag = ""

@@ -1,7 +1,7 @@
 """The state of the breaker that decides while the cluster cannot.
 
 See "Offline breaker" in docs/internals/mechanisms.md. `decide.py` admits calls by it, and
-`recorder.py` opens and closes it.
+the package `recorder` opens and closes it.
 """
 
 from collections.abc import Callable

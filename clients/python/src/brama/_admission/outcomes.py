@@ -1,9 +1,7 @@
-"""The outcomes of one circuit that wait for their report to the cluster.
+"""Sums up outcomes into items, the entries of a report.
 
-See "Items" and "Sampling" in docs/internals/mechanisms.md.
-
-An order has one number for each run: 4 times its length, plus 1 for failures or 2 for slow calls.
-`period` has the calls since the last regular report, for the field `sample`.
+See "Items" and "Sampling" in docs/internals/mechanisms.md. The `order` of an item is run-length
+encoded: each number is 4 times the length of a run, plus 1 for failures or 2 for slow calls.
 """
 
 import re
@@ -18,7 +16,6 @@ from .fact_list import FactList
 from .view import Reporting
 
 KINDS: tuple[Kind, ...] = ("failures", "successes", "slow", "ignored", "rejected")
-MAX_ITEMS = 128
 _MAX_COUNT = 1_000_000_000
 _MAX_CLASSES = _MAX_STATUSES = 16
 # A longer order is left out of the report. The cluster then estimates it.
@@ -169,66 +166,3 @@ class Item:
         if self.failure:
             item |= {"reason": self.failure.reason, "retry_after_ms": self.failure.retry_after_ms}
         return item
-
-
-class Outcomes:
-    def __init__(self) -> None:
-        self.items: list[Item] = []
-        self.period = Item()
-        # Counts in the totals only. It holds only sums, so an outage does not make it grow.
-        self.old = Item()
-
-    def is_empty(self) -> bool:
-        return not (self.items or self.old.summary.counts or self.old.has_slow or self.period.began < inf)
-
-    def item_for(
-        self, generation: int | None, permit: str, failure: Failure | None, rule: str, now: float
-    ) -> Item:
-        """The item that takes the next outcome. If too many items wait, that is `old`."""
-        # When half of the items are used, failures of different rules share an item.
-        is_half_full = len(self.items) >= MAX_ITEMS // 2
-        if self.items and not permit:
-            last = self.items[-1]
-            fits = not failure or (last.rule in (None, rule) and last.facts.has_capacity_for(failure))
-            if last.generation == generation and (fits or is_half_full) and not last.complete:
-                return last
-        if len(self.items) >= MAX_ITEMS:
-            return self.old
-        self.items.append(Item(generation, now, permit))
-        if is_half_full:  # All items of a circuit must fit into one request.
-            self.items[-1].facts = FactList(capacity=2)
-        return self.items[-1]
-
-    def expire(self, before: float) -> None:
-        """Moves the outcomes of the items that began before this time to `old`.
-
-        The items of probes stay, because only the cluster knows whether their permits still count.
-        """
-        if self.period.began < before:
-            self.period = Item()
-        for item in [item for item in self.items if item.began < before and not item.permit]:
-            self.items.remove(item)
-            # Classes and facts are kept, so that the totals can tell wrong requests from failures.
-            self.old.summary.add_totals(item.summary)
-            self.old.results.add_totals(item.results)
-            self.old.facts.extend(item.facts)
-            self.old.add_client_errors(item.client_errors)
-            self.old.has_slow |= item.has_slow
-            self.old.failure = item.failure or self.old.failure
-
-    def take(self, report: Reporting, generation: int | None, regular: bool) -> list[tuple[float, Json]]:
-        """Removes all items, and returns each with the time of its first outcome."""
-        items, self.items = self.items, []
-        if self.old.summary.counts or self.old.has_slow:
-            items.insert(0, self.old)
-            self.old = Item()
-        # All items but one get an empty `sample`, so that no call counts twice for a rate.
-        periods = {item: Item() for item in items if report.rates and item.generation}
-        if regular and self.period.began < inf:
-            if report.rates:
-                current = [item for item in items if item.generation == generation and not item.permit]
-                if not current:
-                    items.append(Item(generation, self.period.began))
-                periods[(current or items)[-1]] = self.period
-            self.period = Item()
-        return [(item.began, item.to_json(report, periods.get(item))) for item in items]

@@ -7,7 +7,7 @@ ordinary one, as after a closing. Needs the client's lock.
 from math import inf
 
 from .._base.wire import Key
-from .recorder import Recorder
+from .recorder.recorder import Recorder
 from .shared import Shared
 from .ticket import Ticket
 

@@ -22,8 +22,8 @@ class ShadowBreaker:
         self.close()
 
     def close(self) -> None:
-        # `_attempts` counts the calls that the shadow breaker would have admitted. `_failures` counts
-        # the calls that have really failed.
+        # `_attempts` counts the calls that the shadow breaker would have admitted. `_failures`
+        # counts the calls that have really failed.
         self._attempts = self._failures = 0.0
         # When the shadow breaker's open period ends, and when the window of a failure rate ends.
         self._probe_at = self._window_until = -inf

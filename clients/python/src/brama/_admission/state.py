@@ -9,11 +9,11 @@ from dataclasses import dataclass
 from math import inf
 
 from .._base.wire import Json, seconds
-from .retry_delay import RetryDelay
 from .late_rounds import LateRounds
 from .offline_breaker import OfflineBreaker
-from .shadow_breaker import ShadowBreaker
 from .probes import Probes
+from .retry_delay import RetryDelay
+from .shadow_breaker import ShadowBreaker
 from .shared import Shared
 from .ticket import Ticket
 from .view import Reporting, View
@@ -162,7 +162,7 @@ class State:
             self.view = self._trusted.with_mode_of(newest)
 
     def confirm_view(self, revision: float) -> bool:
-        """Drops a last known mode that is no newer than `revision`. Returns true if none is left."""
+        """Drops a last known mode that is no newer than `revision`. True if none is left."""
         if self.last_known_mode and revision >= self.last_known_mode.revision:
             self.view, self.last_known_mode, self._obeyed = self._trusted, None, None
         return not self.last_known_mode

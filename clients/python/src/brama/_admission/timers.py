@@ -12,7 +12,7 @@ from math import inf
 from .._base.wire import Key
 from .._outcome.failure import TIMEOUT
 from .._outcome.verdict import Failure
-from .recorder import Recorder
+from .recorder.recorder import Recorder
 from .shared import Shared
 from .ticket import Running
 

@@ -9,6 +9,8 @@ from copy import copy
 from math import inf
 
 from .._base.wire import Json, seconds
+from .._outcome.client_errors import is_client_error
+from .._outcome.verdict import Failure
 from .._policy import OFF
 
 _STATUS = re.compile("[45][0-9][0-9]")
@@ -119,6 +121,11 @@ class View:
         names = [error_class, f"{error_class[0]}xx"] if _STATUS.fullmatch(error_class) else [error_class]
         rule = next((name for name in names if name in self._stated), None)
         return rule is not None and rule not in self.ignored
+
+    def counts_as_client_error(self, failure: Failure) -> bool:
+        """A client error opens no circuit, unless it has a `Retry-After` or a user's rule."""
+        has_rule = self.has_own_rule(failure.error_class)
+        return not (failure.retry_after_ms or has_rule) and is_client_error(failure.facts)
 
     def admitted_share(self, now: float) -> float:
         """The fraction of the calls that shedding or a ramp admits now, or 1 without either."""

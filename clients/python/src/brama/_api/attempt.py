@@ -20,8 +20,8 @@ from .._outcome.failure import is_interruption, is_rejection_by
 from .._outcome.verdict import Failure, Kind, Verdict
 from .._rules import Outcome, Rules
 from .._session.runtime import Runtime
-from .limits import cancel_after, interrupt_after
 from .awaitable_detection import goes_to_await
+from .limits import cancel_after, interrupt_after
 from .waits import AsyncWakeup, Wakeup
 
 # The shares of a deadline for which a call waits.

@@ -32,7 +32,7 @@ def status(runtime: Runtime, gate: Gate) -> Json:
     with runtime.shared.lock:
         gate.check(now := runtime.shared.now())
         count = max((run.failures for run in gate.state.runs.values()), default=0)
-        totals = dict(gate.recorder.outcomes.old.summary.counts)
+        totals = dict(gate.recorder.buffer.old.summary.counts)
         state = gate.state.name_at(now)
         replicated = "healthy" if state == "closed" else "down"
         condition = "failing" if count and state == "closed" else replicated

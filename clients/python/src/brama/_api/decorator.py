@@ -18,8 +18,8 @@ from .._rules import Rules
 from .._session.runtime import Runtime
 from . import attempt as _attempt
 from .attempt import Attempt, outer_calls_without
-from .lazy_results import FINISHED, Deferred, Followed, follow, resolved, run_async
 from .awaitable_detection import goes_to_await
+from .lazy_results import FINISHED, Deferred, Followed, follow, resolved, run_async
 
 Function = Callable[..., Any]
 _allocate = object.__new__

@@ -18,8 +18,8 @@ from .._outcome.results import is_of_a_database, shape_of
 from .._outcome.unseen import AWAIT_IT
 from .._outcome.verdict import Kind
 from .attempt import Attempt
-from .responses import end_with_result, judge
 from .awaitable_detection import goes_to_await
+from .responses import end_with_result, judge
 
 # The results of most calls, for a quick check.
 FINISHED = frozenset({type(None), bool, int, float, str, bytes, dict, list, tuple})

@@ -165,7 +165,7 @@ class Reporter:
         with self._shared.lock:
             # A node ignores the content of a repeated batch, so it still counts once.
             for gate, began, item in batch.entries:
-                if began < gate.recorder.old_before(sent_at) and "permit_id" not in item:
+                if began < gate.recorder.buffer.old_before(sent_at) and "permit_id" not in item:
                     item["generation"] = 0
             request = {
                 "cluster_id": batch.cluster,

@@ -6,18 +6,18 @@ failures as one byte each. `Recorder` later adds them to that failure's item. Ne
 lock.
 """
 
-from .._outcome.verdict import Failure
-from .outcomes import FAILED, SUCCEEDED, Item
-from .state import Run, State
-from .view import Reporting
+from ..._outcome.verdict import Failure
+from ..outcomes import FAILED, SUCCEEDED, Item
+from ..state import Run, State
+from ..view import Reporting
 
 
 class Streak:
     """The calls after a failure, as long as they change no decision and need no report at once."""
 
     __slots__ = (
-        "_limit",
         "_capacity",
+        "_limit",
         "_rule",
         "_runs",
         "_shares",
@@ -40,8 +40,8 @@ class Streak:
     ) -> None:
         """Begins a streak after `failure`, which `item` has counted.
 
-        `limit` is the length of a complete run, and `capacity` the most calls of the streak. `shares`
-        are the probabilities that a success and a failure are sampled.
+        `limit` is the length of a complete run, and `capacity` the most calls of the streak.
+        `shares` are the probabilities that a success and a failure are sampled.
         """
         self.calls = bytearray()
         # When the streak's last failure ended. `failure` is always the latest failure.
@@ -79,3 +79,15 @@ class Streak:
         failure.duration = now - began
         self.failure, self.failed_at = failure, now
         return True
+
+    def add_to_item(self, period: Item) -> bytes:
+        """Adds the calls to all tallies that they would have reached one by one. Returns them."""
+        calls, item, report = bytes(self.calls), self.item, self.report
+        tallies = [item.summary, item.results, *([item.sampled] if report.share is None else [])]
+        if self.ticket.generation:
+            tallies += [period.summary, period.results]
+        for tally in tallies:
+            tally.extend(calls, self.failure.error_class, report.order)
+        item.failure = self.failure
+        item.facts.add(self.failure, calls.count(FAILED))
+        return calls

@@ -1,0 +1,290 @@
+"""Takes the outcome of a finished call, and routes it to the other modules of this package.
+
+`count_end` is the general path. Two fast paths skip it for calls that change no decision: a quiet
+success only increments a counter, and a `Streak` stores the calls after a failure. `settle` moves
+both into the report buffer. See "When to report" in docs/internals/mechanisms.md. Needs the
+client's lock.
+"""
+
+from math import inf
+
+from ..._base.wire import Json, Key
+from ..._outcome.failure import TIMEOUT
+from ..._outcome.verdict import Failure, Kind
+from ..load import Load
+from ..offline_breaker import Window
+from ..offline_calls import OfflineCalls
+from ..outcomes import FAILED, SUCCEEDED, Item
+from ..registration import Registration
+from ..shared import Shared
+from ..state import State
+from ..ticket import UNCOUNTED, Running, Ticket
+from ..unanswered import Unanswered
+from .consecutive_failures import count_failure, threshold
+from .offline_recorder import OfflineRecorder
+from .rate_alarm import RateAlarm
+from .report_buffer import ReportBuffer
+from .sampler import share_of
+from .streak import Streak
+
+# The most calls that one streak stores.
+_MAX_STREAK = 4096
+# When rejections begin, the log names the last failure if it is at most this old.
+_RECENT_SECONDS = 60
+# If this many probes in a row return a lazy query that has not run, the last counts as a success.
+_MAX_UNRUN = 3
+
+
+class Recorder:
+    def __init__(self, shared: Shared, key: Key, state: State, registration: Registration) -> None:
+        self.buffer = ReportBuffer(shared, key, state)
+        self.rate_alarm = RateAlarm(shared, key)
+        self.load = Load(shared)
+        self.offline_calls = OfflineCalls()
+        self._offline = OfflineRecorder(state, self.buffer, self.offline_calls)
+        self.unanswered = Unanswered()
+        # Whether the next success causes an early report.
+        self.report_next_success = False
+        self._shared, self._key, self._state, self._registration = shared, key, state, registration
+        # This grows with each success, so that a call can tell whether another one has succeeded.
+        self.success_mark = 0
+        # The ticket whose successes are quiet, or None. `allow_quiet` sets it.
+        self._quiet: Ticket | None = None
+        # The quiet successes that are not in an item yet.
+        self._successes = 0
+        # The same for the rejections.
+        self._rejections = 0
+        # `_capacity` is how many successes may be quiet before a report is due. `_share` is the
+        # fraction of the successes that are sampled.
+        self._capacity = self._share = 0.0
+        self.streak: Streak | None = None
+        self._last_failure: Failure | None = None
+        self._failed_at = -inf
+        self._unrun = 0
+
+    # The general path
+
+    def count_end(self, call: Running, kind: Kind, failure: Failure | None, draw: float, now: float) -> None:
+        """Counts the end of a call. `draw` is random, from 0 to 1, and can sample it."""
+        state, stalls = self._state, self._shared.stalls
+        # After a pause during the call, its outcome says nothing about the dependency.
+        if call.began < stalls.resumed_at:
+            if call.ticket.probe:
+                kind, failure = "ignored", None
+            else:
+                call.ticket = UNCOUNTED
+        if failure:
+            excused = failure.error_class == TIMEOUT and call.lost_its_time(stalls, now)
+            failure.error_class, failure.duration = self.class_of(failure), now - call.began
+            if excused or state.view.rule_of(failure.error_class) in state.view.ignored:
+                kind = "ignored"
+        elif kind == "successes":
+            self.success_mark += 1
+        call.counted = kind
+        if not call.unrun:
+            self._unrun = 0
+        if kind == "failures" and call.slot_owner:
+            call.slot_owner.failures_inside += 1
+        if kind == "ignored":
+            # An ignored probe of the offline breaker has shown nothing, so the next call may probe.
+            if state.breaker and state.breaker.probe is call.ticket:
+                state.breaker.probe = None
+            if not call.was_slow:
+                self.buffer.add(call.ticket, "ignored", now)
+        # A slow probe with a permit was reported when it became slow, so its end does not count.
+        elif not (call.was_slow and call.ticket.permit):
+            self._count_result(call, failure, draw, now)
+
+    def class_of(self, failure: Failure) -> str:
+        """A rule for the error's type replaces the class, unless the policy ignores that class."""
+        view = self._state.view
+        for name in () if view.rule_of(failure.error_class) in view.ignored else failure.types:
+            if name in view.class_limits or name in self._registration.classes:
+                return name
+        return failure.error_class
+
+    def _count_result(self, call: Running, failure: Failure | None, draw: float, now: float) -> None:
+        """Counts a success or a failure, and asks for an early report if the view wants one."""
+        state, work_queue, ticket = self._state, self._shared.work_queue, call.ticket
+        report = state.report
+        kind: Kind = "failures" if failure else "successes"
+        sampled = report.share is None or draw < share_of(failure, report, self._share) or bool(ticket.permit)
+        item = self.buffer.add(ticket, kind, now, failure, was_slow=call.was_slow)
+        item.sampled.add(kind, int(sampled))
+        if call.client_error and not failure:
+            item.add_client_errors({call.client_error: 1})
+        # An item states only its last failure's time to retry, so no outcome may follow.
+        if failure and failure.retry_after_ms and report.retry_after:
+            item.complete = True
+            work_queue.flush_early(self._key)
+        breaker = state.offline_breaker(now)
+        is_client_error = failure is not None and state.view.counts_as_client_error(failure)
+        if failure:
+            self._last_failure, self._failed_at = failure, now
+            if not is_client_error:
+                state.shadow_breaker.add(1, True, state.view.offline, now)
+        else:
+            state.shadow_breaker.close()
+        if breaker or failure:
+            self._offline.count(call, failure, is_client_error, now)
+        # The rest applies only to ordinary calls of the current generation, and to those that were
+        # admitted without a view.
+        if not (state.is_current(ticket) or (ticket.generation is None and not ticket.permit)):
+            return
+        if report.failures if failure else self.report_next_success:
+            work_queue.flush_early(self._key)
+        elif sampled and report.share is not None:
+            work_queue.flush_early(self._key, can_wait=True)
+        if failure:
+            # The cluster must learn at once when the failures end. With sampling, the sampled
+            # successes tell it that.
+            self.report_next_success |= report.failures and report.share is None
+            item.rule = state.view.rule_of(failure.error_class)
+            if is_client_error:
+                return
+            count_failure(self._shared, self._key, state, item, failure, sampled, now)
+        else:
+            self.report_next_success = False
+            state.runs.clear()
+        if (rules := state.view.offline).rate:
+            window = self.rate_alarm.window
+            window.add(1, bool(failure), rules, now)
+            if breaker:
+                self._offline.count_for_rate(breaker, failure, now)
+            elif report.rates and window.reaches(rules):
+                self.rate_alarm.ring(now)
+
+    def count_rejection(self, now: float) -> None:
+        if self._shared.alone:  # No report would settle it.
+            self.buffer.add(UNCOUNTED, "rejected", now)
+        else:
+            self._rejections += 1
+
+    def count_slow(self, call: Running, now: float) -> None:
+        self.buffer.add(call.ticket, "slow", now)
+        call.was_slow = True
+        if self._state.report.slow_calls:
+            self._shared.work_queue.flush_early(self._key)
+
+    def return_permit(self, ticket: Ticket, now: float) -> None:
+        """Gives an unused permit back to the cluster, by reporting its probe as ignored."""
+        self.buffer.add(ticket, "ignored", now)
+
+    def kind_of_unrun(self, call: Running) -> Kind:
+        """A query that has not run shows nothing, but must not hold a circuit down for ever."""
+        if not (call.ticket.probe or self._state.view.down):
+            return "ignored"
+        self._unrun = (self._unrun + 1) % _MAX_UNRUN
+        return "ignored" if self._unrun else "successes"
+
+    def recent_failure(self, now: float) -> Failure | None:
+        return self._last_failure if now - self._failed_at <= _RECENT_SECONDS else None
+
+    def begin_generation(self) -> None:
+        """Forgets the calls that count for a failure rate, because the generation has changed."""
+        self.buffer.period, self.rate_alarm.window = Item(), Window()
+
+    # The fast paths
+
+    def count_quietly(self, ticket: Ticket, draw: float) -> bool:
+        """Counts a success on a fast path, unless `draw` samples it. Returns whether it did."""
+        self.success_mark += 1
+        if ticket is self._quiet and draw >= self._share and self._successes < self._capacity:
+            self._successes += 1
+            return True
+        return (streak := self.streak) is not None and ticket is streak.ticket and streak.add_success(draw)
+
+    def allow_quiet(self, steady: bool) -> None:
+        """Ends the streak, and decides whether the next successes can be quiet."""
+        self._end_streak()
+        state, rules = self._state, self._state.view.offline
+        # A success cannot be quiet if it ends a run, must be reported at once, or counts for the
+        # offline breaker's failure rate.
+        matters = state.runs or self.report_next_success or (state.breaker and rules.rate)
+        self._quiet = None
+        if steady and not matters and not (rules.rate and self.rate_alarm.window.lacks_only_calls(rules)):
+            self._quiet = state.ticket
+        self._share = min(state.report.share or 0.0, self._shared.max_share)
+        # The call that reaches `every_calls` must not be quiet.
+        capacity = state.report.every_calls - self.buffer.period.summary.calls
+        self._capacity = capacity - 1 if capacity > 0 else inf
+
+    def begin_streak(self, call: Running, failure: Failure) -> None:
+        """Tries to begin a streak, after `count_end` has counted a failure of a steady circuit."""
+        state, view, report = self._state, self._state.view, self._state.report
+        # A streak would hide a success that the view wants reported at once.
+        waits = self.report_next_success and not report.failures
+        if call.ticket is not state.ticket or call.was_slow or view.offline.rate or waits:
+            return
+        if view.counts_as_client_error(failure):  # A streak would count it as a failure.
+            return
+        # The streak continues the item that has counted the failure.
+        items = self.buffer.items
+        item = items[-1] if items and not self._shared.alone else self.buffer.old
+        if item.failure is failure and not item.complete:
+            limit = threshold(state, view.rule_of(failure.error_class))
+            capacity = min(self._capacity, _MAX_STREAK)
+            shares = self._share, share_of(failure, report, self._share)
+            self.streak, self._quiet = Streak(state, item, failure, limit, capacity, shares), None
+
+    def _end_streak(self) -> None:
+        """Moves the calls of the streak into its item."""
+        streak, self.streak = self.streak, None
+        if not (streak and streak.calls):
+            return
+        calls, report = streak.add_to_item(self.buffer.period), streak.report
+        if streak.failed_at is not None:
+            self._last_failure, self._failed_at = streak.failure, streak.failed_at
+            if self.offline_calls.has_news():
+                self.offline_calls.on_failure(streak.failed_at)
+        # Only the successes after the last failure count as a sign of recovery.
+        self.offline_calls.on_successes(len(calls) - 1 - calls.rfind(FAILED))
+        if SUCCEEDED in calls:
+            self._state.shadow_breaker.close()
+        if failures := len(calls) - 1 - calls.rfind(SUCCEEDED):
+            self._state.shadow_breaker.add(failures, True, self._state.view.offline, self._shared.now())
+        self.report_next_success &= SUCCEEDED not in calls
+        self.report_next_success |= calls[-1] == FAILED and report.failures and report.share is None
+
+    def settle(self, now: float) -> None:
+        """Moves the calls of the fast paths into an item."""
+        self._end_streak()
+        buffer = self.buffer
+        buffer.expire(buffer.old_before(now))
+        if count := self._rejections:
+            self._rejections = 0
+            buffer.add(UNCOUNTED, "rejected", now, count=count)
+        if count := self._successes:
+            state, self._successes = self._state, 0
+            item = buffer.add(state.ticket, "successes", now, count=count)
+            item.sampled.add("successes", count if state.report.share is None else 0)
+            self.offline_calls.on_successes(count)
+            self.rate_alarm.window.add(count, 0, state.view.offline, now)
+            state.shadow_breaker.close()
+
+    # Reports
+
+    def is_idle(self) -> bool:
+        """Whether a regular report would find nothing."""
+        return not (self._successes or self._rejections or self.streak) and self.buffer.is_empty()
+
+    def has_news(self) -> bool:
+        """Whether a regular report can find outcomes, or calls without an answer."""
+        return bool(self.unanswered.running or self.unanswered.cancelled) or not self.is_idle()
+
+    def take(self, regular: bool, now: float) -> list[tuple[float, Json]]:
+        """Removes all items, for a report. Each comes with the time of its first outcome."""
+        state = self._state
+        self.settle(now)
+        # The failures of the hold leave with this report, so its answer ends the hold.
+        if state.hold:
+            state.hold.sent = True
+        items = self.buffer.take(state.report, state.view.generation, regular)
+        if state.report.load:
+            for _, item in items:
+                item["load"] = self.load.state(self._share, now)
+        if offline_item := self.offline_calls.take(now):
+            items.append((now, offline_item))
+        if regular and (unanswered_item := self.unanswered.take(now)):
+            items.append((now, unanswered_item))
+        return items
