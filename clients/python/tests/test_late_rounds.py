@@ -52,9 +52,7 @@ async def throw_later(rejected: Rejected, _seconds: float) -> None:
 
 
 @pytest.mark.parametrize("fallback", [None, lambda rejected, _: throw(rejected), throw_later])
-def test_a_rejection_is_the_cause_of_a_prompt_cancellation(
-    brama_client: Client, fallback: Any
-) -> None:
+def test_a_rejection_is_the_cause_of_a_prompt_cancellation(brama_client: Client, fallback: Any) -> None:
     rounds = Rounds(brama_client)
     assert [rounds.siblings_wait(0.24, fallback) for _ in range(3)] == [False, True, True]
 

@@ -1,6 +1,7 @@
-"""Gives each call that shedding rejects its own time to retry.
+"""Spreads out the retries of calls that load shedding rejects.
 
-See "Shedding" in docs/internals/mechanisms.md. Needs the client's lock.
+Each call is told a time behind those that were rejected before it, so they do not all return at
+once. See "Shedding" in docs/internals/mechanisms.md. Needs the client's lock.
 """
 
 from math import inf

@@ -1,7 +1,7 @@
-"""Keeps a grant of the cluster until a call takes it.
+"""Keeps the cluster's permission to probe a half-open circuit until a call uses it.
 
-See "Probes" in docs/internals/mechanisms.md. A grant has no permit if the call may run as an
-ordinary one, as after a closing. Needs the client's lock.
+If the circuit has closed meanwhile, the grant has no permit, and the call runs as an ordinary one.
+See "Probes" in docs/internals/mechanisms.md. Needs the client's lock.
 """
 
 from math import inf

@@ -1,10 +1,13 @@
-"""Tracks the probes of this process in one half-open period, and the calls beside them.
+"""Tracks this process's probes in one half-open period, and the calls that start with them.
 
-See "Probes" and "Siblings" in docs/internals/mechanisms.md. All methods but `delays_siblings` need
-the client's lock.
+Such a call is a sibling. A program that cancels a group of calls when one fails would cancel each
+probe as soon as a sibling is rejected, and the circuit would never close. Once that is seen,
+siblings wait for their probe. See "Probes" and "Siblings" in docs/internals/mechanisms.md.
 
-An inner call in another thread can go unrecognized. Once its rejection has failed a probe, all
-calls pass while a probe runs.
+A call that a probe makes in another thread can go unrecognized. Once its rejection has failed a
+probe, all calls pass while a probe runs.
+
+All methods but `delays_siblings` need the client's lock.
 """
 
 from dataclasses import dataclass

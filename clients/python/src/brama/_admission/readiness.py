@@ -1,6 +1,8 @@
-"""Says when this process should try its next call.
+"""Tells a queue consumer when to try its next call.
 
-See "Readiness" in docs/internals/mechanisms.md. Needs the client's lock.
+A consumer pauses while its calls would be rejected. Only a call can show that the dependency is
+back, so every pause ends by itself. See "Readiness" in docs/internals/mechanisms.md. Needs the
+client's lock.
 """
 
 from collections.abc import Callable

@@ -1,6 +1,8 @@
-"""Throttles the calls of this process while all are cancelled after the same wait.
+"""Limits the calls to a dependency that seems to hang under the caller's own timeout.
 
-See "Cancelled calls" in docs/internals/mechanisms.md. Needs the client's lock.
+The client sees such a timeout only as a cancellation, which never counts as a failure. If all calls
+are cancelled after the same wait, it lets about one run at a time, until one gets an answer. See
+"Cancelled calls" in docs/internals/mechanisms.md. Needs the client's lock.
 """
 
 from math import inf

@@ -1,6 +1,7 @@
-"""Counts the calls that get no answer, for the status of the circuit.
+"""Counts the calls that are cancelled or still running while none gets an answer.
 
-See "Cancelled calls" in docs/internals/mechanisms.md. `take` needs the client's lock.
+These do not count as failures, but the cluster shows them in the circuit's status. See "Cancelled
+calls" in docs/internals/mechanisms.md. `take` needs the client's lock.
 """
 
 from collections import deque

@@ -1,4 +1,7 @@
-"""Follows the jumps of bytecode, to give one path through an instruction."""
+"""Follows the jumps in a function's bytecode, to find one path through a given instruction.
+
+`awaitable_detection.py` reads that path to see what happens to the result of a call.
+"""
 
 import dis
 from collections.abc import Iterator

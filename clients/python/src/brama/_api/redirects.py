@@ -1,7 +1,7 @@
-"""Makes one call of a redirect and of the request that follows it to the same circuit.
+"""Counts a redirect and the request that follows it as one call, if both use the same circuit.
 
-See "Responses" in docs/internals/protocol.md. Otherwise a success would precede each failure of a
-dependency that redirects to its maintenance page.
+Otherwise a success would precede each failure of a dependency that redirects to its maintenance
+page. See "Responses" in docs/internals/protocol.md.
 """
 
 from typing import Any, NamedTuple

@@ -1,4 +1,7 @@
-"""Judges what guarded work has returned, and the responses of the adapters, by one rule."""
+"""Decides whether a returned value, such as an HTTP response, is a success or a failure.
+
+Guarded functions and the HTTP adapters share this code, so that they judge a response alike.
+"""
 
 from collections.abc import Callable, Mapping
 

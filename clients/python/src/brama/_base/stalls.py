@@ -1,6 +1,7 @@
-"""Notices when the process or an event loop stands still.
+"""Detects times in which the process or an event loop did not run.
 
-See "Lost time" in docs/internals/protocol.md.
+A timeout during such a pause is not the dependency's fault, and must not open the circuit for the
+whole fleet. See "Lost time" in docs/internals/protocol.md.
 """
 
 import _thread

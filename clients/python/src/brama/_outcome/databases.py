@@ -1,4 +1,4 @@
-"""The shapes in which the drivers of databases state a server's answer."""
+"""Finds the server's error code in the exceptions of common database drivers."""
 
 import re
 

@@ -1,4 +1,4 @@
-"""What one error says, without its causes."""
+"""Reads the HTTP status, gRPC code or SQLSTATE of one exception, and ignores its causes."""
 
 from contextlib import suppress
 from enum import Enum

@@ -1,4 +1,7 @@
-"""Knows the results that are no plain success by their types, and imports none of these."""
+"""Recognizes return values that need a closer look, such as HTTP responses and lazy queries.
+
+It knows their types by name, so it imports none of their libraries.
+"""
 
 from collections.abc import Mapping
 from contextlib import suppress

@@ -1,4 +1,4 @@
-"""Does the work of the threads in the callers, for a process that must have no threads."""
+"""Runs the client's background work in the calling thread, if the process allows no threads."""
 
 import threading
 from contextlib import closing

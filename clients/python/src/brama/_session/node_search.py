@@ -1,7 +1,7 @@
-"""Asks further nodes while the one in use gives no views.
+"""Asks other nodes for views while the current node is silent or has no quorum.
 
-See "A silent node" and "Modes without a quorum" in docs/internals/protocol.md. Each question has a
-thread that ends with it, and a node gets one question at a time.
+Each request runs in a short-lived thread, and a node gets one request at a time. See "A silent
+node" and "Modes without a quorum" in docs/internals/protocol.md.
 """
 
 from contextlib import closing, suppress
