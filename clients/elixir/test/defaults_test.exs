@@ -4,7 +4,8 @@ defmodule Brama.DefaultsTest do
 
   import Brama.TestNode
 
-  alias Brama.Admission.{Gate, Recorder, Registration}
+  alias Brama.Admission.{Gate, Registration}
+  alias Brama.Admission.Recorder.ReportBuffer
 
   setup %{line: line} do
     {:ok, _} = restart_client(:standalone)
@@ -226,5 +227,5 @@ defmodule Brama.DefaultsTest do
   defp circuit(name), do: :sys.get_state(Brama.ConnectionManager.whereis({nil, name}), :infinity)
 
   defp items(name),
-    do: for({_began, item} <- elem(Recorder.take(circuit(name), true), 0).items, do: item)
+    do: for({_began, item} <- elem(ReportBuffer.take(circuit(name), true), 0).items, do: item)
 end

@@ -9,10 +9,12 @@ defmodule Brama.Admission.Decide do
   # cluster, as `id`.
 
   alias Brama.Permit
-  alias Brama.Admission.{RetryDelay, Gate, LastKnownMode, Load, Permits, Probes, Reasons}
-  alias Brama.Admission.{Recorder, Running, Siblings, SlotOwner, State, Throttle, View}
-  alias Brama.Admission.RetryDelay.Backlog
+  alias Brama.Admission.{Gate, LastKnownMode, Load, Permits, Probes, Reasons, RetryDelay}
+  alias Brama.Admission.{Registration, Running, Siblings, SlotOwner, State, Throttle, View}
+  alias Brama.Admission.Gate.Publisher
   alias Brama.Admission.Readiness.Waiters
+  alias Brama.Admission.Recorder.OfflineRecorder
+  alias Brama.Admission.RetryDelay.Backlog
   alias Brama.Admission.Siblings.Cancellations
   alias Brama.Base.{Clock, Settings}
 
@@ -75,7 +77,7 @@ defmodule Brama.Admission.Decide do
     remind(key, deadline)
 
     if decision in [:missing, :stale], do: circuit.link.need_view_within(deadline - caller.since)
-    circuit = if decision == :missing, do: State.register(circuit), else: circuit
+    circuit = if decision == :missing, do: Registration.register(circuit), else: circuit
     update_in(circuit.admission.waiting, &:gb_trees.insert(key, caller, &1))
   end
 
@@ -144,11 +146,13 @@ defmodule Brama.Admission.Decide do
          deadline when deadline != nil <- deadline(caller, decision) do
       if Clock.passed?(deadline) do
         # Without a view, a last known mode decides.
-        circuit = if decision in [:missing, :stale], do: State.end_wait(circuit), else: circuit
-        circuit = Recorder.publish(put_in(circuit.admission.waiting, rest))
+        circuit =
+          if decision in [:missing, :stale], do: LastKnownMode.end_wait(circuit), else: circuit
+
+        circuit = Publisher.publish(put_in(circuit.admission.waiting, rest))
 
         cond do
-          circuit.gate.admit in [:all, :none] and State.last_known_mode(circuit) != nil ->
+          circuit.gate.admit in [:all, :none] and LastKnownMode.in_effect(circuit) != nil ->
             decide(circuit, circuit.gate.admit, caller)
 
           decision in [:missing, :stale] and State.admits_alone?(circuit) ->
@@ -221,7 +225,7 @@ defmodule Brama.Admission.Decide do
             if Clock.passed?(granted[:until]), do: Permits.give_back(circuit), else: circuit
 
           :register ->
-            State.register(circuit)
+            Registration.register(circuit)
 
           :ask ->
             Permits.ask(circuit)
@@ -388,7 +392,7 @@ defmodule Brama.Admission.Decide do
     gate = %{circuit.gate | status: State.public_status(circuit, :none)}
     {:error, status} = Gate.reject(gate, retry_after)
     GenServer.reply(caller.from, {:error, Map.merge(status, changes)})
-    Recorder.count_rejection(circuit)
+    OfflineRecorder.count_rejection(circuit)
   end
 
   defp admit(%{gate: gate} = circuit, %{from: {pid, _}} = caller, fields) do

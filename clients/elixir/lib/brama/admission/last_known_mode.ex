@@ -11,33 +11,53 @@ defmodule Brama.Admission.LastKnownMode do
   #   - `awaited_until`: the calls of a circuit that begins offline wait this long for a mode.
 
   alias Brama.Status
-  alias Brama.Admission.View
-  alias Brama.Base.Clock
+  alias Brama.Admission.{State, View}
+  alias Brama.Base.{Clock, Settings}
 
   defstruct [:cluster_id, :revision, :mode, :awaited_until, obeyed: false]
 
   @type t :: %__MODULE__{}
 
-  @doc """
-  Takes the view `wire`, if it is the newest. An equal revision does not move the end of the mode,
-  because the clock of such a node can stand still.
-  """
-  @spec note_mode(t(), String.t(), map(), View.t()) :: t()
-  def note_mode(known, cluster_id, wire, own) do
-    view = View.parse(wire)
+  # A circuit can begin offline while a node without a quorum is in reach. Its first calls then wait
+  # until that node has told whether a mode applies.
+  @spec await(State.t()) :: State.t()
+  def await(circuit) do
+    wait =
+      if circuit.offline and circuit.link.can_learn_modes?(), do: Settings.get().acquire_timeout
 
-    if known.cluster_id in [nil, cluster_id] and view.revision > (known.revision || own.revision),
-      do: %{known | cluster_id: cluster_id, revision: view.revision, mode: mode(view, wire)},
-      else: known
+    put_in(circuit.admission.last_known_mode.awaited_until, Clock.deadline(wait))
   end
+
+  @doc """
+  Takes the mode from `wire`, a view of a node without a quorum, if that view is the newest. An
+  equal revision does not move the end of the mode, because such a node's clock can stand still.
+  """
+  @spec note(State.t(), String.t(), map()) :: State.t()
+  def note(%{admission: %{last_known_mode: known}} = circuit, cluster_id, wire) do
+    with true <- circuit.cluster_id in [nil, cluster_id] and known.cluster_id in [nil, cluster_id],
+         nil <- wire["error"],
+         view = View.parse(wire),
+         true <- view.revision > (known.revision || circuit.view.revision) do
+      known = %{known | cluster_id: cluster_id, revision: view.revision, mode: mode(view, wire)}
+      put_in(circuit.admission.last_known_mode, known)
+    else
+      _ -> circuit
+    end
+  end
+
+  @doc "The last known mode, if it decides about the calls now."
+  @spec in_effect(State.t()) :: map() | nil
+  def in_effect(%{admission: %{last_known_mode: known}}), do: if(known.obeyed, do: known.mode)
+
+  @doc "A wait for a view is over, or all nodes were asked, so the last known mode decides."
+  @spec end_wait(State.t()) :: State.t()
+  def end_wait(circuit), do: update_in(circuit.admission.last_known_mode, &stop_waiting/1)
+
+  defp stop_waiting(known), do: obey(%{known | awaited_until: nil})
 
   @doc "Lets the last known mode decide, because the client has found no node with a quorum."
   @spec obey(t()) :: t()
   def obey(known), do: %{known | obeyed: known.revision != nil}
-
-  @doc "Ends the wait for the nodes, so the last known mode decides."
-  @spec surveyed(t()) :: t()
-  def surveyed(known), do: obey(%{known | awaited_until: nil})
 
   @doc "Forgets the last known mode for a view with a quorum, unless that view is older."
   @spec replace(t(), String.t(), View.t()) :: t()
@@ -49,7 +69,7 @@ defmodule Brama.Admission.LastKnownMode do
 
   @spec advance(t()) :: t()
   def advance(known) do
-    known = if Clock.passed?(known.awaited_until), do: surveyed(known), else: known
+    known = if Clock.passed?(known.awaited_until), do: stop_waiting(known), else: known
     if Clock.passed?(known.mode[:until]), do: %{known | mode: nil}, else: known
   end
 

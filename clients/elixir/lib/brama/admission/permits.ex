@@ -5,6 +5,7 @@ defmodule Brama.Admission.Permits do
 
   alias Brama.Outcome
   alias Brama.Admission.{Recorder, State}
+  alias Brama.Admission.Recorder.OfflineRecorder
   alias Brama.Base.{Clock, Settings, Wire}
 
   @typedoc """
@@ -53,7 +54,7 @@ defmodule Brama.Admission.Permits do
 
     circuit =
       if is_tuple(result),
-        do: circuit |> end_unanswered() |> Recorder.online(),
+        do: circuit |> end_unanswered() |> OfflineRecorder.online(),
         else: unanswered(circuit)
 
     case result do

@@ -3,7 +3,7 @@ defmodule Brama.Admission.Readiness do
   # Says when this VM should try its next call. Consumers read that from the gate. See "Readiness"
   # in docs/internals/mechanisms.md.
 
-  alias Brama.Admission.{OfflineBreaker, State}
+  alias Brama.Admission.{LastKnownMode, OfflineBreaker, State}
   alias Brama.Base.Clock
 
   @typedoc """
@@ -55,7 +55,7 @@ defmodule Brama.Admission.Readiness do
   defp pause(%{view: view, breaker: breaker} = circuit, :none) do
     cond do
       State.cause(circuit, :none) == :forced ->
-        {:view, (State.last_known_mode(circuit) || view.mode).until}
+        {:view, (LastKnownMode.in_effect(circuit) || view.mode).until}
 
       breaker == nil ->
         {:view, view.retry_at}

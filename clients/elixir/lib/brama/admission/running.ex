@@ -7,7 +7,7 @@ defmodule Brama.Admission.Running do
   # time, see "Stalls" in docs/internals/mechanisms.md.
 
   alias Brama.{Outcome, Permit}
-  alias Brama.Admission.{Decide, Gate, Load, Probes, Recorder, SlotOwner, State}
+  alias Brama.Admission.{ClassRules, Decide, Gate, Load, Probes, Recorder, SlotOwner, State}
   alias Brama.Admission.Siblings.Cancellations
   alias Brama.Base.{Clock, Telemetry}
   alias Brama.Outcome.{Classifier, Failure}
@@ -136,7 +136,7 @@ defmodule Brama.Admission.Running do
     outcome = if ignored?, do: %{outcome | kind: :ignored}, else: outcome
     epoch = if paused? and not ignored?, do: {nil, 0, :none}, else: permit.epoch
 
-    if permit.slot_owner && State.classify(circuit, outcome).kind == :failures,
+    if permit.slot_owner && ClassRules.classify(circuit, outcome).kind == :failures,
       do: SlotOwner.count_failure(permit.slot_owner)
 
     Recorder.finish(circuit, outcome, epoch || State.epoch(circuit), permit.started)

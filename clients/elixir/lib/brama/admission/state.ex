@@ -6,12 +6,14 @@ defmodule Brama.Admission.State do
   # `decision/1` says how calls are decided now. The functions after it handle the passing of time,
   # the messages of the cluster, and the offline breaker.
 
-  alias Brama.{Log, Outcome, Policy, Status}
-  alias Brama.Admission.{Backup, Decide, Events, Gate, LastKnownMode, Load, OfflineBreaker}
-  alias Brama.Admission.{OfflineCalls, Permits, Reasons, Recorder, Registration, Running, View}
-  alias Brama.Admission.Throttle
-  alias Brama.Base.{Clock, Name, Settings, Stalls, Text}
-  alias Brama.Outcome.{Classifier, Reason}
+  alias Brama.{Log, Policy, Status}
+  alias Brama.Admission.{Backup, ClassRules, Decide, Events, Gate, LastKnownMode, Load}
+  alias Brama.Admission.{OfflineBreaker, Permits, Reasons, Recorder, Registration, Running}
+  alias Brama.Admission.{Throttle, View}
+  alias Brama.Admission.Gate.Publisher
+  alias Brama.Admission.Recorder.{ConsecutiveFailures, OfflineRecorder, ReportBuffer}
+  alias Brama.Base.{Clock, Name, Settings, Stalls}
+  alias Brama.Outcome.Reason
 
   # A map of more than 32 keys is much slower, and this struct has reached that number.
   defstruct [
@@ -90,23 +92,14 @@ defmodule Brama.Admission.State do
         pause: Stalls.last_pause()
     }
 
-    circuit = declare(circuit, backup)
+    circuit = Registration.declare(circuit, backup)
 
     if Settings.get().standalone,
       do: decide_locally(%{circuit | breaker: backup.breaker}, :standalone),
       else:
         %{circuit | cluster_id: link.cluster_id()}
         |> set_offline(link.offline?())
-        |> await_mode()
-  end
-
-  # A circuit can begin offline while a node without a quorum is in reach. Its first calls then wait
-  # until that node has told whether a mode applies.
-  defp await_mode(circuit) do
-    wait =
-      if circuit.offline and circuit.link.can_learn_modes?(), do: Settings.get().acquire_timeout
-
-    put_in(circuit.admission.last_known_mode.awaited_until, Clock.deadline(wait))
+        |> LastKnownMode.await()
   end
 
   @spec backup(t()) :: Backup.t()
@@ -122,69 +115,6 @@ defmodule Brama.Admission.State do
       )
     )
   end
-
-  @doc "Registers the circuit, also if somebody has unregistered it."
-  @spec declare(t(), Backup.t()) :: t()
-  def declare(circuit, backup) do
-    fields = Map.take(backup, [:status, :policy, :follows, :options, :declared])
-    circuit = circuit |> Map.merge(fields) |> unanswered()
-
-    circuit = put_in(circuit.registration.metadata, Text.metadata(backup.status.metadata))
-    circuit = %{circuit | refusal: nil, refused_until: nil}
-
-    circuit = follow_view(%{circuit | seen: 0, unregistered: false})
-    if Settings.get().standalone, do: circuit, else: register(circuit)
-  end
-
-  @doc "Turns `follow_deployment` on for a circuit that has begun without it."
-  @spec follow(t(), Backup.t()) :: t()
-  def follow(%{follows: old} = circuit, %{follows: new} = backup)
-      when (new == true and old != true) or (new == :by_default and old == nil) do
-    circuit =
-      unanswered(%{circuit | follows: new, policy: Map.merge(circuit.policy, backup.policy)})
-
-    # A standalone client applies the policy itself. Any other client asks for a report at once,
-    # because each report carries the registration.
-    if Settings.get().standalone,
-      do: configure(circuit, %{}),
-      else: Recorder.request(circuit, :urgent)
-  end
-
-  def follow(%{follows: nil} = circuit, %{follows: false}), do: %{circuit | follows: false}
-  def follow(circuit, _backup), do: circuit
-
-  # This has nothing to do with `local: :unanswered`, which is about permits.
-  defp unanswered(circuit), do: put_in(circuit.registration.answered, false)
-
-  # Begins a registration, unless one runs. It travels with a report, so this asks for one at once.
-  @spec register(t()) :: t()
-  def register(%{registering_until: nil} = circuit) do
-    until = Clock.deadline(Settings.get().acquire_timeout)
-    Recorder.request(%{circuit | registering_until: until}, :urgent)
-  end
-
-  def register(circuit), do: circuit
-
-  @doc "The circuit's entry in a report (`:sync`), or in the request for a stream (`:watch`)."
-  @spec wanted(t(), :sync | :watch) :: map()
-  def wanted(circuit, :watch) do
-    tag = if not (circuit.offline or needs_view?(circuit)), do: circuit.stream_tag
-    # By `seen`, the node tells whether the circuit was removed on purpose since this VM saw it.
-    %{name: Name.to_wire(circuit.name), seen: circuit.seen, tag: tag}
-  end
-
-  def wanted(circuit, :sync) do
-    paused? = circuit.unregistered or (Clock.left(circuit.refused_until) || 0) > 0
-    register = if not paused?, do: Registration.message(circuit)
-    tag = if circuit.view.admit != :missing and not needs_view?(circuit), do: circuit.view.tag
-    %{name: Name.to_wire(circuit.name), seen: circuit.seen, tag: tag, register: register}
-  end
-
-  # Only a view ends a last known mode, or lets the client report its offline probes.
-  defp needs_view?(circuit),
-    do:
-      circuit.admission.last_known_mode.revision != nil or
-        not OfflineCalls.empty?(circuit.reports.offline)
 
   @doc """
   The *epoch* names the cluster, its generation, and that of the offline breaker. A call remembers
@@ -241,7 +171,7 @@ defmodule Brama.Admission.State do
   @spec throttles?(t()) :: boolean()
   def throttles?(circuit) do
     Throttle.on?(circuit.reports.unanswered.throttle) and Settings.get().on_unreachable != :allow and
-      !mode?(circuit) and last_known_mode(circuit) == nil
+      !mode?(circuit) and LastKnownMode.in_effect(circuit) == nil
   end
 
   @doc "The setting `on_unreachable`, or `nil` for a client that is only suspended."
@@ -260,7 +190,7 @@ defmodule Brama.Admission.State do
 
   def cause(circuit, decision) do
     cond do
-      last_known_mode(circuit) -> :forced
+      LastKnownMode.in_effect(circuit) -> :forced
       circuit.view.mode && (circuit.breaker == nil or mode?(circuit)) -> :forced
       circuit.local == :suspended -> :suspended
       circuit.local not in [nil, :standalone] -> :offline
@@ -294,13 +224,15 @@ defmodule Brama.Admission.State do
   def status(%{reports: %{unprepared: %{term: term}}} = circuit),
     do: %{status_with_text(circuit) | reason: term}
 
-  def status(circuit), do: own_reason(status_with_text(circuit), circuit)
+  def status(circuit), do: Reasons.own_reason(status_with_text(circuit), circuit)
 
   @doc "The status for the gate. It has a large term only while all calls are rejected."
   @spec public_status(t(), atom()) :: Status.t()
   def public_status(circuit, admit) do
     own = status(circuit)
-    known = Reasons.find(circuit.reasons, (last_known_mode(circuit) || circuit.status).reason)
+
+    known =
+      Reasons.find(circuit.reasons, (LastKnownMode.in_effect(circuit) || circuit.status).reason)
 
     cond do
       # An atom is small, so it can always stay. `reason_text` is the reason as text.
@@ -334,103 +266,11 @@ defmodule Brama.Admission.State do
     end
   end
 
-  @doc "Replaces a reason of the cluster with the term that this VM has reported."
-  @spec own_reason(map(), t()) :: map()
-  def own_reason(status, circuit),
-    do: %{status | reason: Reasons.find(circuit.reasons, status.reason).term}
-
-  @doc "Sets the reason of a command, as its text and the program's term."
-  @spec put_command(t(), {String.t(), term()}) :: t()
-  def put_command(circuit, {text, _term} = reason),
-    do: circuit |> expect(reason) |> put_sent(text)
-
-  @doc "Remembers the reason of a command that goes to the cluster."
-  @spec expect(t(), {String.t(), term()} | nil) :: t()
-  def expect(circuit, reason), do: update_in(circuit.reasons, &Reasons.add_command(&1, reason))
-
-  @doc "Sets the reason of the last failure. A text that is not made yet comes by `prepared/3`."
-  @spec put_failure(t(), Outcome.t()) :: t()
-  def put_failure(circuit, %{details: %{reason: %Reason{} = reason}}),
-    do: put_in(circuit.reports.unprepared, reason)
-
-  def put_failure(circuit, outcome), do: put_text(circuit, Outcome.reason(outcome), outcome.text)
-
-  @doc "Takes the text of a reason, which the process that sends the reports has now made."
-  @spec prepared(t(), Reason.t(), String.t()) :: t()
-  def prepared(%{reports: %{unprepared: %{id: id}}} = circuit, %{id: id} = reason, text),
-    do: put_text(circuit, reason, text)
-
-  # The text is that of an earlier failure, so the status stays as it is. While all calls are
-  # rejected, the text is dropped, so that it cannot push the reason of those rejections out of
-  # `reasons`.
-  def prepared(%{gate: %{admit: :none}} = circuit, _reason, _text), do: circuit
-  def prepared(circuit, reason, text), do: remember(circuit, reason, text)
-
-  defp put_text(circuit, reason, text),
-    do: circuit |> remember(reason, text) |> put_sent(Reason.sent(reason, text))
-
-  defp remember(circuit, reason, text),
-    do: update_in(circuit.reasons, &Reasons.add_failure(&1, reason, text))
-
-  defp put_sent(circuit, sent) do
-    circuit = put_in(circuit.reports.unprepared, nil)
-    put_in(circuit.status.reason, sent)
-  end
-
-  @doc "Applies the policy's rules for classes (kinds of failures, such as `503`) to an outcome."
-  @spec classify(t(), Outcome.t()) :: Outcome.t()
-  def classify(circuit, outcome) do
-    classes = classes(circuit)
-    outcome = Classifier.apply_rules(outcome, classes)
-
-    cond do
-      not outcome.wrong ->
-        outcome
-
-      stated?(classes[outcome.rule]) ->
-        %{outcome | wrong: false}
-
-      # The facts must not overrule the program.
-      outcome.explicit and (outcome.class in ~w(401 403) or not adaptive?(circuit)) ->
-        %{outcome | wrong: false, facts: nil}
-
-      true ->
-        outcome
-    end
-  end
-
-  @doc "For each class of a 4xx for which a user has a rule: whether that rule counts failures."
-  @spec status_rules(t()) :: %{String.t() => boolean()}
-  def status_rules(circuit) do
-    for {"4" <> _ = class, rule} <- classes(circuit),
-        stated?(rule),
-        into: %{},
-        do: {class, rule["ignored"] != true}
-  end
-
-  defp stated?(rule), do: rule != nil and rule["implied"] != true
-
-  defp adaptive?(%{view: %{admit: :missing}} = circuit),
-    do: Policy.to_wire(circuit.policy)["adaptive"] == true
-
-  defp adaptive?(circuit), do: circuit.view.report["load"] == true
-
-  # Without a view, the rules for classes come from the policy that the program has declared.
-  defp classes(%{view: %{admit: :missing}, policy: %{policy: _} = policy} = circuit),
-    do: Map.merge(circuit.view.classes, Policy.classes(policy))
-
-  defp classes(circuit), do: circuit.view.classes
-
-  @doc "The mode of a node without a quorum, while that decides."
-  @spec last_known_mode(t()) :: map() | nil
-  def last_known_mode(%{admission: %{last_known_mode: known}}),
-    do: if(known.obeyed, do: known.mode)
-
   @doc "Whether the offline breaker decides because the cluster cannot."
   @spec cut_off?(t()) :: boolean()
   def cut_off?(circuit) do
     (circuit.offline or circuit.local == :unanswered) and circuit.local != :suspended and
-      not mode?(circuit) and last_known_mode(circuit) == nil
+      not mode?(circuit) and LastKnownMode.in_effect(circuit) == nil
   end
 
   # Whether the mode of the view applies.
@@ -456,21 +296,16 @@ defmodule Brama.Admission.State do
     )
   end
 
-  @doc "A wait for a view has run out, so the newest known mode decides."
-  @spec end_wait(t()) :: t()
-  def end_wait(circuit),
-    do: update_in(circuit.admission.last_known_mode, &LastKnownMode.surveyed/1)
-
   defp expire(%{breaker: nil} = circuit) do
     cond do
       over?(circuit, circuit.stale_until) ->
-        expire(end_wait(%{circuit | stale_until: nil}))
+        expire(LastKnownMode.end_wait(%{circuit | stale_until: nil}))
 
       over?(circuit, circuit.registering_until) ->
         decide_locally(circuit, :missing)
 
       over?(circuit, circuit.reports.hold[:until]) ->
-        open_locally(circuit, :hold, Recorder.shadow_period(circuit))
+        open_locally(circuit, :hold, OfflineRecorder.shadow_period(circuit))
 
       # With an open period of 0, the breaker admits a probe at once.
       Clock.passed?(circuit.admission.unanswered_at) ->
@@ -533,7 +368,11 @@ defmodule Brama.Admission.State do
 
   def set_offline(%{local: local, offline: true} = circuit, false)
       when local in [:offline, :hold],
-      do: %{circuit | offline: false} |> Recorder.end_hold() |> follow_view() |> Recorder.online()
+      do:
+        %{circuit | offline: false}
+        |> ConsecutiveFailures.end_hold()
+        |> follow_view()
+        |> OfflineRecorder.online()
 
   def set_offline(circuit, offline), do: %{circuit | offline: offline}
 
@@ -546,22 +385,10 @@ defmodule Brama.Admission.State do
     circuit = %{circuit | cluster_id: id, seen: 0, unregistered: false, suspension: nil}
 
     %{circuit | view: %{circuit.view | revision: 0, tag: nil}}
-    |> unanswered()
-    |> Recorder.outdate()
-    |> Recorder.forget_offline()
-    |> Recorder.end_hold()
-  end
-
-  @doc "Takes the mode from a view of a node without a quorum."
-  @spec note_mode(t(), String.t(), map()) :: t()
-  def note_mode(circuit, cluster_id, wire) do
-    if circuit.cluster_id in [nil, cluster_id] and wire["error"] == nil,
-      do:
-        update_in(
-          circuit.admission.last_known_mode,
-          &LastKnownMode.note_mode(&1, cluster_id, wire, circuit.view)
-        ),
-      else: circuit
+    |> Registration.reset_answer()
+    |> ReportBuffer.outdate()
+    |> OfflineRecorder.forget_offline()
+    |> ConsecutiveFailures.end_hold()
   end
 
   @doc "Takes the view `wire` of a node with a quorum, unless the circuit has a newer one."
@@ -594,20 +421,20 @@ defmodule Brama.Admission.State do
     # A view does not show that the requests for permits work again.
     if circuit.local == :unanswered and not circuit.offline,
       do: circuit,
-      else: Recorder.online(circuit)
+      else: OfflineRecorder.online(circuit)
   end
 
   # A missing circuit exists again. A VM with an older policy may have created it, so this VM sends
   # its policy again.
   defp follow_again(%{registration: %{answered: false}, view: view} = circuit)
        when circuit.follows in [true, :by_default] and view.admit != :missing,
-       do: Recorder.request(circuit, :urgent)
+       do: ReportBuffer.request(circuit, :urgent)
 
   defp follow_again(circuit), do: circuit
 
   defp replace_view(circuit, %{admit: :missing} = view, wire) do
     circuit = if circuit.view.admit == :missing, do: circuit, else: forget_state(circuit)
-    circuit = unanswered(%{circuit | view: view, watched: false})
+    circuit = Registration.reset_answer(%{circuit | view: view, watched: false})
 
     cond do
       # The cluster has refused the registration, so this VM decides alone until the next attempt.
@@ -675,7 +502,7 @@ defmodule Brama.Admission.State do
       do:
         Events.announce(
           Events.transition(state),
-          status |> own_reason(circuit) |> Status.after_transition(previous),
+          status |> Reasons.own_reason(circuit) |> Status.after_transition(previous),
           previous
         )
   end
@@ -688,7 +515,7 @@ defmodule Brama.Admission.State do
         status: %{circuit.status | state: :closed, failure_count: 0}
     }
 
-    circuit |> Recorder.end_hold() |> Permits.end_unanswered() |> follow_view()
+    circuit |> ConsecutiveFailures.end_hold() |> Permits.end_unanswered() |> follow_view()
   end
 
   # Opens the offline breaker if the suspension is new and names this client.
@@ -696,8 +523,8 @@ defmodule Brama.Admission.State do
     if suspension && suspension["revision"] != circuit.suspension &&
          Enum.any?(circuit.link.sessions(), &(&1 in suspension["sessions"])) do
       %{circuit | suspension: suspension["revision"]}
-      |> put_sent(suspension["reason"])
-      |> Recorder.open_shadow()
+      |> Reasons.put_sent(suspension["reason"])
+      |> OfflineRecorder.open_shadow()
       |> open_locally(:suspended, suspension["remaining_ms"] || :never)
     else
       circuit
@@ -722,7 +549,7 @@ defmodule Brama.Admission.State do
         open_locally(circuit, :offline, 0)
 
       circuit.reports.hold ->
-        open_locally(circuit, :offline, Recorder.shadow_period(circuit))
+        open_locally(circuit, :offline, OfflineRecorder.shadow_period(circuit))
 
       view.mode[:state] == :open ->
         open_locally(circuit, :offline, nil)
@@ -759,7 +586,7 @@ defmodule Brama.Admission.State do
 
   # The failures of a class that begin a hold also open the breaker.
   defp with_classes(rules, circuit) do
-    view = %{circuit.view | classes: classes(circuit)}
+    view = %{circuit.view | classes: ClassRules.classes(circuit)}
     limits = Map.new(view.classes, fn {class, _} -> {class, View.hold_after(view, class)} end)
     Policy.effective(Map.put(rules, :classes, limits))
   end
@@ -786,7 +613,7 @@ defmodule Brama.Admission.State do
       ),
       do:
         circuit
-        |> put_text(reason, Reason.text_at_once(reason))
+        |> Reasons.put_text(reason, Reason.text_at_once(reason))
         |> put_breaker(breaker, event)
 
   def put_breaker(%{breaker: previous, status: status} = circuit, breaker, event) do
@@ -799,19 +626,19 @@ defmodule Brama.Admission.State do
       {:standalone, state} ->
         event = event || Events.transition(state)
         # Update the gate first, so that a subscriber's next call meets the new state.
-        circuit = Recorder.publish(circuit)
+        circuit = Publisher.publish(circuit)
         status = Status.after_transition(status(circuit), previous.state)
         Events.announce(event, status, previous.state)
         circuit
 
       # A successful probe ends the suspension.
       {:suspended, :closed} ->
-        circuit |> Recorder.end_hold() |> follow_view()
+        circuit |> ConsecutiveFailures.end_hold() |> follow_view()
 
       # The dependency has recovered, so the failures that still wait for a report must not open the
       # circuit.
       {_, :closed} ->
-        Recorder.outdate(circuit)
+        ReportBuffer.outdate(circuit)
 
       _ ->
         circuit

@@ -10,8 +10,9 @@ defmodule Brama.Session.Circuit do
   alias Brama.{Outcome, Status}
   alias Brama.Admission.{Backup, Decide, Events, Gate, LastKnownMode, OfflineBreaker, Permits}
   alias Brama.Admission.{Reasons, Recorder, Registration, Running, Siblings, State, WorkQueue}
+  alias Brama.Admission.Gate.Publisher
   alias Brama.Admission.Readiness.Waiters
-  alias Brama.Admission.Recorder.Repeats
+  alias Brama.Admission.Recorder.{ConsecutiveFailures, Repeats, ReportBuffer}
   alias Brama.Base.{Clock, Settings}
   alias Brama.Session.{CircuitLink, NodeSearch, RejectionLog, Watcher}
   alias Brama.Transport.Nodes
@@ -37,7 +38,7 @@ defmodule Brama.Session.Circuit do
     restarted? = Backup.get(backup.name) != nil
     Backup.put(backup)
     WorkQueue.put_interval(backup.name, nil)
-    circuit = Recorder.publish(State.new(backup, CircuitLink))
+    circuit = Publisher.publish(State.new(backup, CircuitLink))
     Watcher.refresh()
     NodeSearch.need_view_within(Settings.get().acquire_timeout)
     {:ok, circuit, {:continue, restarted?}}
@@ -110,7 +111,7 @@ defmodule Brama.Session.Circuit do
     reason = Outcome.unprepared(outcome)
 
     # Rejected callers get the text of the failure that stops them.
-    if reason && Recorder.can_stop_calls?(circuit, outcome) do
+    if reason && ConsecutiveFailures.can_stop_calls?(circuit, outcome) do
       {:reply, :needs_text, circuit}
     else
       outcome = if reason, do: put_in(outcome.details[:reason], reason), else: outcome
@@ -123,34 +124,35 @@ defmodule Brama.Session.Circuit do
     do: {:reply, :ok, Siblings.note_rejection(circuit, request, rejected_at)}
 
   defp request(:give_up, _, circuit) do
-    {count, circuit} = Recorder.give_up(circuit)
+    {count, circuit} = ReportBuffer.give_up(circuit)
     {:reply, count, Waiters.wake(circuit, :closed)}
   end
 
-  defp request(:wanted, _, circuit), do: {:reply, State.wanted(circuit, :watch), circuit}
-  defp request(:cutoff, _, circuit), do: {:reply, Recorder.cutoff(circuit), circuit}
+  defp request(:wanted, _, circuit), do: {:reply, Registration.wanted(circuit, :watch), circuit}
+  defp request(:cutoff, _, circuit), do: {:reply, ReportBuffer.cutoff(circuit), circuit}
 
   defp request({:configure, changes}, _, circuit),
     do: {:reply, :ok, State.configure(circuit, changes)}
 
   defp request({:take, regular?}, _, circuit) do
-    {part, circuit} = Recorder.take(circuit, regular?)
+    {part, circuit} = ReportBuffer.take(circuit, regular?)
     {:reply, part, circuit}
   end
 
   defp request({:declare, %{status: status} = backup}, _, circuit) do
     if circuit.view.admit == :missing and (circuit.seen > 0 or circuit.refusal != nil) do
       Events.announce(:registration, status, status.state)
-      {:reply, :ok, State.declare(circuit, backup)}
+      {:reply, :ok, Registration.declare(circuit, backup)}
     else
       # A guarded call that has come first has no options for the circuit.
       options = if circuit.declared, do: circuit.options, else: backup.options
-      circuit = State.follow(%{circuit | declared: true, options: options}, backup)
+      circuit = Registration.follow(%{circuit | declared: true, options: options}, backup)
       {:reply, :already_registered, circuit}
     end
   end
 
-  defp request({:follow, backup}, _, circuit), do: {:reply, :ok, State.follow(circuit, backup)}
+  defp request({:follow, backup}, _, circuit),
+    do: {:reply, :ok, Registration.follow(circuit, backup)}
 
   defp request(:registered, from, %{refusal: nil} = circuit), do: request(:status, from, circuit)
   defp request(:registered, _, circuit), do: {:reply, {:error, circuit.refusal}, circuit}
@@ -164,7 +166,7 @@ defmodule Brama.Session.Circuit do
 
   defp request({:status, wire}, _, circuit) do
     status = circuit.status |> Status.merge(wire) |> Status.condition(wire)
-    {:reply, {:ok, State.own_reason(status, circuit)}, circuit}
+    {:reply, {:ok, Reasons.own_reason(status, circuit)}, circuit}
   end
 
   defp request(:shared?, _, circuit),
@@ -178,7 +180,7 @@ defmodule Brama.Session.Circuit do
         :circuit_reset -> OfflineBreaker.reset(breaker)
       end
 
-    circuit = State.put_command(%{circuit | active_at: Clock.now()}, reason)
+    circuit = Reasons.put_command(%{circuit | active_at: Clock.now()}, reason)
     {:reply, :ok, State.put_breaker(circuit, breaker, event)}
   end
 
@@ -186,7 +188,7 @@ defmodule Brama.Session.Circuit do
     # Under a mode, a command changes only the state underneath.
     shadowed? = circuit.view.mode != nil and event != :connection_unregistered
     silent? = shadowed? or circuit.view.admit == :missing or not Settings.get().stream
-    {:reply, :ok, State.expect(%{circuit | expected: if(not silent?, do: event)}, reason)}
+    {:reply, :ok, Reasons.expect(%{circuit | expected: if(not silent?, do: event)}, reason)}
   end
 
   defp request({:await, :close, until}, from, circuit),
@@ -200,7 +202,7 @@ defmodule Brama.Session.Circuit do
   defp request({:await, condition, until}, from, circuit) do
     circuit =
       if condition in [:flush, :exit, :synced, :declared],
-        do: Recorder.flush(circuit),
+        do: ReportBuffer.flush(circuit),
         else: circuit
 
     parked = %{from: from, condition: condition, mark: circuit.reports.recorded, until: until}
@@ -211,15 +213,15 @@ defmodule Brama.Session.Circuit do
     do: circuit |> State.set_cluster(cluster_id) |> State.put_view(wire, source)
 
   defp info({:view_without_quorum, cluster_id, wire}, circuit),
-    do: State.note_mode(circuit, cluster_id, wire)
+    do: LastKnownMode.note(circuit, cluster_id, wire)
 
   defp info(:surveyed, circuit),
-    do: update_in(circuit.admission.last_known_mode, &LastKnownMode.surveyed/1)
+    do: LastKnownMode.end_wait(circuit)
 
   defp info({:cluster, id}, circuit), do: State.set_cluster(circuit, id)
   defp info({:offline, offline}, circuit), do: State.set_offline(circuit, offline)
   defp info({:answered, mark, count}, circuit), do: Recorder.answered(circuit, mark, count)
-  defp info({:prepared, reason, text}, circuit), do: State.prepared(circuit, reason, text)
+  defp info({:prepared, reason, text}, circuit), do: Reasons.prepared(circuit, reason, text)
   defp info({:notes, register, notes}, circuit), do: Registration.answer(circuit, register, notes)
   defp info({:permit, result}, circuit), do: Permits.answer(circuit, result)
   defp info({:slow, monitor}, circuit), do: Running.slow(circuit, monitor)
@@ -249,7 +251,7 @@ defmodule Brama.Session.Circuit do
   end
 
   defp info({:event, type, wire}, circuit) do
-    status = circuit.status |> Status.after_event(wire) |> State.own_reason(circuit)
+    status = circuit.status |> Status.after_event(wire) |> Reasons.own_reason(circuit)
     Events.announce(type, status, Status.state(wire["previous_state"]))
     if type == circuit.expected, do: %{circuit | expected: nil}, else: circuit
   end
@@ -271,12 +273,12 @@ defmodule Brama.Session.Circuit do
   end
 
   defp settle(circuit) do
-    circuit = circuit |> State.advance() |> Recorder.publish()
+    circuit = circuit |> State.advance() |> Publisher.publish()
     circuit = circuit |> Decide.follow_gate() |> Decide.serve()
-    circuit = if circuit.running.probes == [], do: circuit, else: Recorder.publish(circuit)
+    circuit = if circuit.running.probes == [], do: circuit, else: Publisher.publish(circuit)
     circuit = Waiters.follow_gate(circuit)
     if Gate.end_rejections(circuit.gate), do: RejectionLog.admits()
-    Gate.put_activity(circuit.gate, Recorder.waiting?(circuit), removable_after(circuit))
+    Gate.put_activity(circuit.gate, ReportBuffer.waiting?(circuit), removable_after(circuit))
     {done, parked} = Enum.split_with(circuit.parked, &(met?(&1, circuit) or in_vain?(&1)))
 
     Enum.each(done, &GenServer.reply(&1.from, met?(&1, circuit)))
@@ -320,7 +322,7 @@ defmodule Brama.Session.Circuit do
 
   # The cluster keeps the state. An open offline breaker has it only here.
   defp forgettable?(%{admission: admission} = circuit) do
-    not (circuit.declared or Recorder.waiting?(circuit)) and
+    not (circuit.declared or ReportBuffer.waiting?(circuit)) and
       not match?(%{state: :open}, circuit.breaker) and
       circuit.running.calls == %{} and circuit.parked == [] and admission.asking == nil and
       :gb_trees.is_empty(admission.waiting) and admission.waiters.monitors == %{}

@@ -6,7 +6,8 @@ defmodule Brama.Admission.Recorder.Repeats do
   # before it handles a message of another kind.
 
   alias Brama.{Outcome, Permit}
-  alias Brama.Admission.{Events, Gate, OfflineBreaker, Recorder, State}
+  alias Brama.Admission.{ClassRules, Events, Gate, OfflineBreaker, Reasons, Recorder, State}
+  alias Brama.Admission.Recorder.ConsecutiveFailures
   alias Brama.Base.Telemetry
 
   @doc "Counts the failure and returns its events, or `nil` if it needs the general path."
@@ -14,10 +15,10 @@ defmodule Brama.Admission.Recorder.Repeats do
   def count(circuit, permit, outcome) do
     with true <- ordinary?(circuit, permit, outcome),
          reason when reason != nil <- Outcome.unprepared(outcome),
-         false <- Recorder.can_stop_calls?(circuit, outcome),
+         false <- ConsecutiveFailures.can_stop_calls?(circuit, outcome),
          outcome = %{outcome | details: %{reason: reason}, wrong: false},
          %State{} = circuit <- add(circuit, outcome) do
-      circuit = State.put_failure(circuit, outcome)
+      circuit = Reasons.put_failure(circuit, outcome)
       {events, circuit} = Recorder.announce(circuit, :failure, outcome, circuit)
       {events ++ [Events.call_stop(circuit.status, :failure, permit.started)], circuit}
     else
@@ -35,7 +36,7 @@ defmodule Brama.Admission.Recorder.Repeats do
        )
        when map_size(details) == 0 do
     circuit.status.last_failure_time == :erlang.system_time(:millisecond) and
-      match?(%{rule: nil, wrong: false}, State.classify(circuit, outcome)) and
+      match?(%{rule: nil, wrong: false}, ClassRules.classify(circuit, outcome)) and
       not Gate.has_successes?(gate) and not Permit.paused?(permit) and
       not (class == "timeout" and Permit.delayed?(permit))
   end
