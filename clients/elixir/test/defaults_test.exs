@@ -85,11 +85,11 @@ defmodule Brama.DefaultsTest do
     assert state("bank") == :closed
   end
 
-  test "the offline breaker counts no wrong request, unless the program states a failure" do
+  test "the offline breaker counts no client error, unless the program states a failure" do
     duplicate = %{__struct__: MyXQL.Error, __exception__: true, mysql: %{code: 1062}}
     missing = %{__struct__: GRPC.RPCError, status: 5}
 
-    wrong = [
+    client_errors = [
       {:http, 404},
       {:http, 401},
       %{status: 402},
@@ -119,10 +119,10 @@ defmodule Brama.DefaultsTest do
       state(name)
     end
 
-    for error <- wrong, do: assert(state_after.(error, adaptive: true) == :closed)
-    for error <- wrong, do: assert(state_after.(error, []) == :closed)
+    for error <- client_errors, do: assert(state_after.(error, adaptive: true) == :closed)
+    for error <- client_errors, do: assert(state_after.(error, []) == :closed)
     stated = [error_handler: fn {:error, error} -> {:failure, error} end]
-    for error <- wrong, do: assert(state_after.(error, stated) == :open)
+    for error <- client_errors, do: assert(state_after.(error, stated) == :open)
     for error <- faults, do: assert(state_after.(error, adaptive: true) == :open)
     assert state_after.(%{status: 404}, [adaptive: true] ++ rule) == :open
 

@@ -291,7 +291,7 @@ defmodule Brama.FactsTest do
 
       for status <- [401, 404] do
         outcome = Classifier.of_verdict(HTTP.error_handler(result.(status)))
-        assert {outcome.kind, outcome.client_error} == {:successes, status}
+        assert {outcome.kind, outcome.client_error_status} == {:successes, status}
       end
 
       for status <- [429, 503] do

@@ -125,7 +125,7 @@ defmodule Brama.ReasonsTest do
     Brama.call(id, fn -> {:error, card} end)
     Brama.call(id, fn -> {:error, exception(Postgrex.Error, postgres: %{pg_code: "23505"})} end)
     assert stored(id)["wrong_requests"] == 2
-    # Only its code tells this 400 from a wrong request.
+    # Only its code tells this 400 from a client error.
     Brama.call(id, fn -> {:error, %{status: 400, code: "ThrottlingException"}} end)
     assert %{"wrong_requests" => 2, "totals" => %{"failures" => 3}} = stored(id)
   end

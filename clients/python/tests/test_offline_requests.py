@@ -1,4 +1,4 @@
-"""The offline breaker of an adaptive circuit counts no wrong request."""
+"""The offline breaker of an adaptive circuit counts no client error."""
 
 from typing import Any
 
@@ -13,7 +13,7 @@ from support import fail, half_open
 
 ADAPTIVE = Policy(adaptive=True, max_attempts=2)
 MISSING = ApiError(status=404)
-WRONG = [
+CLIENT_ERRORS = [
     MISSING,
     *(ApiError(status=status) for status in (401, 403)),
     declined(),
@@ -40,8 +40,8 @@ def state_after(error: Exception, policy: Policy, **settings: Any) -> str:
         return circuit.state
 
 
-@pytest.mark.parametrize("error", WRONG)
-def test_no_policy_counts_a_wrong_request(error: Exception) -> None:
+@pytest.mark.parametrize("error", CLIENT_ERRORS)
+def test_no_policy_counts_a_client_error(error: Exception) -> None:
     assert state_after(error, ADAPTIVE) == "closed"
     assert state_after(error, ADAPTIVE, endpoints="127.0.0.1:1") == "closed"
     assert state_after(error, Policy(max_attempts=2)) == "closed"
@@ -56,6 +56,6 @@ def test_a_rule_for_the_class_wins() -> None:
     assert state_after(MISSING, Policy(adaptive=True, classes={"4xx": 1})) == "open"
 
 
-def test_a_wrong_request_is_a_successful_probe(brama_client: Client) -> None:
+def test_a_client_error_is_a_successful_probe(brama_client: Client) -> None:
     fail(circuit := half_open(brama_client.circuit("pay", ADAPTIVE)), MISSING)
     assert circuit.state == "closed"

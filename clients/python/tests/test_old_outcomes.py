@@ -10,7 +10,7 @@ from brama._outcome.verdict import Facts, Failure
 from support import fail
 
 
-def test_old_wrong_requests_stay_wrong_requests(client: Client) -> None:
+def test_old_client_errors_stay_client_errors(client: Client) -> None:
     circuit = client.circuit("old outcomes", Policy(adaptive=True))
     circuit.call(int)
     assert client.flush()

@@ -189,7 +189,7 @@ def test_errors_keep_their_meanings(recorder: Proxy) -> None:
         fail(circuit, declined())
         fail(circuit, pymysql.IntegrityError(1062, f"Duplicate entry '{MARKER}'"))
         assert circuit.status().data["wrong_requests"] == 2
-        # Only its code tells this 400 from a wrong request.
+        # Only its code tells this 400 from a client error.
         fail(circuit, ApiError(status=400, code="ThrottlingException", message=MARKER))
         status = circuit.status()
     assert (status.failures, status.data["wrong_requests"]) == (3, 2)

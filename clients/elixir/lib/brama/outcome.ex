@@ -35,18 +35,19 @@ defmodule Brama.Outcome do
   # The term is `hidden` from rejected callers if the program has chosen the reason, or if it is
   # the message with which a database has refused a value.
   #
-  # `client_error` is the 4xx of a success. `unrun` marks a query that has not run, and `wrong` a
-  # wrong request. The program itself has given the verdict of an `explicit` one. A cancelled call
-  # that no drop limit judges has `abandoned_since`, the time of its admission.
+  # `client_error?` marks a failure such as a 404, and `client_error_status` is the 4xx of a call
+  # that counts as a success. `unrun` marks a lazy query that has not run. A verdict is `explicit`
+  # if the program itself has given it. A cancelled call that no drop limit judges has
+  # `abandoned_since`, the time of its admission.
   #
   # `names`, `rejected_by` and `pool_timeout` come from `Brama.Outcome.Failure`, and `facts` from
   # `Brama.Outcome.Facts`. `class_facts` only repeat the class, so a report has them only together
   # with `duration_ms`.
   defstruct [:kind, :reason, :chosen, :class, :rule, :generation, :permit_id, :rejected_by] ++
               [
-                client_error: nil,
+                client_error_status: nil,
                 unrun: false,
-                wrong: false,
+                client_error?: false,
                 explicit: false,
                 abandoned_since: nil,
                 text: nil,

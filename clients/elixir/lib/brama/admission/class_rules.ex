@@ -14,15 +14,15 @@ defmodule Brama.Admission.ClassRules do
     outcome = Classifier.apply_rules(outcome, classes)
 
     cond do
-      not outcome.wrong ->
+      not outcome.client_error? ->
         outcome
 
       stated?(classes[outcome.rule]) ->
-        %{outcome | wrong: false}
+        %{outcome | client_error?: false}
 
       # The facts must not overrule the program.
       outcome.explicit and (outcome.class in ~w(401 403) or not adaptive?(circuit)) ->
-        %{outcome | wrong: false, facts: nil}
+        %{outcome | client_error?: false, facts: nil}
 
       true ->
         outcome

@@ -77,7 +77,7 @@ defmodule Brama.Admission.Load do
   def finish(%{slot: {running, last}, started: started}, outcome) do
     if running, do: :atomics.add(last, @indexes.ends, 1)
     took = :erlang.convert_time_unit(:erlang.monotonic_time() - started, :native, :microsecond)
-    if match?(%{kind: :successes, client_error: nil}, outcome), do: succeed(last, took)
+    if match?(%{kind: :successes, client_error_status: nil}, outcome), do: succeed(last, took)
     if match?(%{class: "timeout"}, outcome), do: put(last, :timed_out_ms, div(took, 1000))
     if running, do: :atomics.sub(running, 1, 1), else: :ok
   end

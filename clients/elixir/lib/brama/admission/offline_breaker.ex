@@ -64,8 +64,8 @@ defmodule Brama.Admission.OfflineBreaker do
   @spec record(t(), Outcome.t()) :: t()
   def record(%{state: :half_open} = breaker, %{kind: :successes}), do: reset(breaker)
 
-  # A wrong request shows that the dependency answers.
-  def record(breaker, %{kind: :failures, wrong: true}),
+  # A client error shows that the dependency answers.
+  def record(breaker, %{kind: :failures, client_error?: true}),
     do: if(breaker.state == :half_open, do: reset(breaker), else: breaker)
 
   def record(%{state: :half_open} = breaker, %{kind: :failures}),

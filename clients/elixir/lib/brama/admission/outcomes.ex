@@ -110,8 +110,8 @@ defmodule Brama.Admission.Outcomes do
   defp add_to_period(outcomes, %{generation: same} = outcome, %{generation: same} = view, cutoff)
        when outcome.kind in [:successes, :failures, :slow] and outcome.permit_id == nil do
     period = period(outcomes, view, cutoff) || item(outcome)
-    # For a rate, a wrong request is a good call.
-    kind = if outcome.wrong, do: :successes, else: outcome.kind
+    # For a rate, a client error counts as a success.
+    kind = if outcome.client_error?, do: :successes, else: outcome.kind
     %{outcomes | period: put(period, %{outcome | kind: kind, details: %{}})}
   end
 
@@ -178,7 +178,7 @@ defmodule Brama.Admission.Outcomes do
         results: summarize(item.results, kind, outcome.count),
         result_classes: classify(item.result_classes, outcome.class, outcome.count),
         consecutive: summarize(item.consecutive, kind, outcome.sampled),
-        client_errors: classify(item.client_errors, outcome.client_error, outcome.count),
+        client_errors: classify(item.client_errors, outcome.client_error_status, outcome.count),
         details: Map.merge(item.details, outcome.details),
         rule: if(kind == :failures, do: outcome.rule, else: item.rule),
         slow: item.slow or outcome.was_slow

@@ -1,7 +1,9 @@
 defmodule Brama.Admission.Readiness do
   @moduledoc false
-  # Says when this VM should try its next call. Consumers read that from the gate. See "Readiness"
-  # in docs/internals/mechanisms.md.
+  # Tells a queue consumer when to try its next call. Consumers read that from the gate.
+  #
+  # A consumer pauses while its calls would be rejected. Only a call can show that the dependency is
+  # back, so every pause ends by itself. See "Readiness" in docs/internals/mechanisms.md.
 
   alias Brama.Admission.{LastKnownMode, OfflineBreaker, State}
   alias Brama.Base.Clock

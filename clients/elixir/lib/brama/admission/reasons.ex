@@ -1,7 +1,10 @@
 defmodule Brama.Admission.Reasons do
   @moduledoc false
-  # The last reasons of one circuit in this VM, the newest first. The cluster knows only what was
-  # sent. When that comes back in a view or an event, the program gets its own error again.
+  # Maps the reasons of a circuit's last failures and commands back to their Elixir terms, and sets
+  # the reason in its status.
+  #
+  # The cluster only knows the text that was sent. When that text comes back in a view or an event,
+  # the program gets its original error again. The newest entry comes first.
 
   alias Brama.Outcome
   alias Brama.Admission.State

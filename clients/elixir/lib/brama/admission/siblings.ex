@@ -1,7 +1,11 @@
 defmodule Brama.Admission.Siblings do
   @moduledoc false
-  # Says which calls are siblings of a probe, and whether they wait for it. `Brama.Admission.Decide`
-  # queues and answers them. See "Siblings" in docs/internals/mechanisms.md.
+  # Recognizes the siblings of a probe, which are the calls that start together with it.
+  #
+  # A program that cancels a group of calls when one fails would cancel each probe as soon as a
+  # sibling is rejected, and the circuit would never close. Once that is seen, siblings wait for
+  # their probe. `Brama.Admission.Decide` queues and answers them. See "Siblings" in
+  # docs/internals/mechanisms.md.
 
   alias Brama.Permit
   alias Brama.Admission.{Decide, Probes, State}

@@ -1,7 +1,11 @@
 defmodule Brama.Admission.Throttle do
   @moduledoc false
-  # Throttles the calls of this VM while all are cancelled after the same wait. Times are in
-  # milliseconds. See "Cancelled calls" in docs/internals/mechanisms.md.
+  # Limits the calls to a dependency that seems to hang under the caller's own timeout. Times are in
+  # milliseconds.
+  #
+  # The client sees such a timeout only as a cancellation, which never counts as a failure. If all
+  # calls are cancelled after the same wait, it lets about one run at a time, until one gets an
+  # answer. See "Cancelled calls" in docs/internals/mechanisms.md.
   #
   # `waits` has the shortest and the longest wait of the run. `last` says when the last call that
   # has counted began and ended. `admitted_at` is set while the last admitted call runs.

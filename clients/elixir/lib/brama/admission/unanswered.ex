@@ -1,7 +1,10 @@
 defmodule Brama.Admission.Unanswered do
   @moduledoc false
-  # Counts the calls that get no answer, for the status of the circuit. Times are in milliseconds.
-  # See "Cancelled calls" in docs/internals/mechanisms.md.
+  # Counts the calls that are cancelled or still running while none gets an answer. Times are in
+  # milliseconds.
+  #
+  # These do not count as failures, but the cluster shows them in the circuit's status. See
+  # "Cancelled calls" in docs/internals/mechanisms.md.
   #
   # `cancelled` counts since the last answer. `answer?` says that a call was answered since the last
   # check, and `calls?` that calls waited at that check. `reported` is `{counts, time}`.

@@ -197,7 +197,7 @@ defmodule Brama.API.Call do
 
     plain? =
       permit.monitor == nil and gate.admit == :all and not permit.nested and
-        outcome.metadata == %{} and outcome.client_error == nil and
+        outcome.metadata == %{} and outcome.client_error_status == nil and
         not Clock.passed?(permit.slow_at)
 
     Telemetry.execute(

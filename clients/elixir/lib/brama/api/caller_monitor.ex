@@ -1,6 +1,7 @@
 defmodule Brama.API.CallerMonitor do
   @moduledoc false
-  # Tells the circuits of processes that exit during `Brama.call/3`.
+  # Monitors the processes that make guarded calls. If one exits during `Brama.call/3`, this process
+  # tells the circuit, because the caller can no longer report the outcome.
   use GenServer
 
   alias Brama.Admission.{Callers, Load, SlotOwner}

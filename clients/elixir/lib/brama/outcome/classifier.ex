@@ -116,11 +116,11 @@ defmodule Brama.Outcome.Classifier do
 
   defp with_findings(outcome, error, found) do
     facts = if not Settings.get().standalone, do: Facts.to_report(found, outcome.class)
-    outcome = %{outcome | wrong: ClientErrors.facts?(found)}
+    outcome = %{outcome | client_error?: ClientErrors.facts?(found)}
     outcome = %{outcome | names: Failure.names(error), pool_timeout: Failure.pool_timeout?(error)}
 
-    # By its class alone, a wrong request would be a failure that the program has stated.
-    if facts && not outcome.wrong && Facts.repeat?(facts, outcome.class),
+    # By its class alone, a client error would be a failure that the program has stated.
+    if facts && not outcome.client_error? && Facts.repeat?(facts, outcome.class),
       do: %{outcome | class_facts: facts},
       else: %{outcome | facts: facts}
   end
@@ -150,7 +150,7 @@ defmodule Brama.Outcome.Classifier do
     %{
       outcome
       | facts: facts,
-        wrong: false,
+        client_error?: false,
         details: Map.put(outcome.details, :retry_after_ms, ms)
     }
   end
@@ -160,7 +160,7 @@ defmodule Brama.Outcome.Classifier do
     do: %{outcome | hidden: true}
 
   defp option({:response, %{headers: _} = response}, %{kind: :successes} = outcome),
-    do: %{outcome | client_error: Response.status(response)}
+    do: %{outcome | client_error_status: Response.status(response)}
 
   defp option({:metadata, %{} = metadata}, outcome) do
     texts = Text.metadata(metadata)

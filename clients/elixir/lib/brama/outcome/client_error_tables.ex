@@ -33,31 +33,43 @@ defmodule Brama.Outcome.ClientErrorTables do
   def other_sqlstates, do: @other_sqlstates
 
   # The error numbers of MySQL and MariaDB.
-  @mysql Enum.map(~w(
+  @mysql Enum.map(
+           ~w(
       1329 1022 1048 1062 1169 1216 1217 1364 1369 1451 1452 1557 1586 1761 1762 1859 3819 4025 1139
       1263 1264 1265 1267 1292 1365 1366 1367 1406 1411 1416 1441 1690 3140 1213 3572
-    ), &String.to_integer/1)
+    ),
+           &String.to_integer/1
+         )
   @spec mysql() :: [pos_integer()]
   def mysql, do: @mysql
 
   # The primary result codes of SQLite, which are the low byte of an extended code.
-  @sqlite Enum.map(~w(
+  @sqlite Enum.map(
+            ~w(
       19 18 20
-    ), &String.to_integer/1)
+    ),
+            &String.to_integer/1
+          )
   @spec sqlite() :: [pos_integer()]
   def sqlite, do: @sqlite
 
   # The error codes of MongoDB.
-  @mongodb Enum.map(~w(
+  @mongodb Enum.map(
+             ~w(
       121 11000 11001 12582 2 14 28 40 52 53 66 241 10334 16755 51091 112
-    ), &String.to_integer/1)
+    ),
+             &String.to_integer/1
+           )
   @spec mongodb() :: [pos_integer()]
   def mongodb, do: @mongodb
 
   # The error numbers of SQL Server.
-  @sql_server Enum.map(~w(
+  @sql_server Enum.map(
+                ~w(
       515 547 2601 2627 220 232 241 242 245 248 2628 8114 8115 8134 8152 8169 1205 3960
-    ), &String.to_integer/1)
+    ),
+                &String.to_integer/1
+              )
   @spec sql_server() :: [pos_integer()]
   def sql_server, do: @sql_server
 end

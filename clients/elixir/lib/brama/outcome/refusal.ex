@@ -1,7 +1,7 @@
 defmodule Brama.Outcome.Refusal do
   @moduledoc false
-  # A database quotes the values that it refuses, and the text of a term has all its parts. This
-  # module keeps those texts out of reasons: "Reasons" in docs/internals/protocol.md.
+  # Keeps stored data out of reasons. When a database rejects a value, its error quotes that value,
+  # so the reason has only the error's type and code. See "Reasons" in docs/internals/protocol.md.
 
   alias Brama.Outcome.ClientErrors
   alias Brama.Outcome.Facts.{Chains, Databases, Shape}

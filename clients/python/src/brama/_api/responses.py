@@ -51,7 +51,7 @@ def _fail(attempt: Attempt, head: Head, retry_after: float | None, is_stated: bo
     status, headers = head
     failure = describe(f"HTTP status {status}", str(status), retry_after)
     facts = Facts(status, retry_after_ms=retry_ms_of(headers))
-    # Its facts would spare a wrong request that the program's own rule has made a failure.
+    # Its facts would spare a client error that the program's own rule has made a failure.
     counts = is_stated and (status in (401, 403) or not attempt.gate.state.report.load)
     if 100 <= status < 600 and not (counts and is_client_error(facts)):
         failure.facts = facts

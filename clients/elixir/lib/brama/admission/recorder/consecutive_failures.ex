@@ -19,7 +19,9 @@ defmodule Brama.Admission.Recorder.ConsecutiveFailures do
     {urgent_if(put_in(circuit.status.failure_count, 0), reports.next_success), outcome}
   end
 
-  def count({%{reports: reports, view: %{report: report}} = circuit, %{wrong: true} = outcome})
+  def count(
+        {%{reports: reports, view: %{report: report}} = circuit, %{client_error?: true} = outcome}
+      )
       when outcome.kind == :failures do
     exact? = report["failures"] == true and report["share"] == nil
     circuit = put_in(circuit.reports.next_success, reports.next_success or exact?)

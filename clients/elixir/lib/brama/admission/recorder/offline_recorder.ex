@@ -24,7 +24,7 @@ defmodule Brama.Admission.Recorder.OfflineRecorder do
   # breaker that takes over later begins with these failures.
   def feed_breaker(
         %{breaker: nil, view: %{admit: :missing}} = circuit,
-        %{kind: kind, wrong: false},
+        %{kind: kind, client_error?: false},
         nil
       )
       when kind in [:successes, :failures],
@@ -34,7 +34,7 @@ defmodule Brama.Admission.Recorder.OfflineRecorder do
 
   defp record_locally(
          %{breaker: %{state: :half_open, inherited: true}} = circuit,
-         %{kind: :failures, wrong: false} = outcome
+         %{kind: :failures, client_error?: false} = outcome
        ),
        do:
          circuit.breaker
@@ -75,7 +75,7 @@ defmodule Brama.Admission.Recorder.OfflineRecorder do
   def feed_shadow(circuit, %{kind: :successes}),
     do: put_in(circuit.reports.shadow_breaker, %ShadowBreaker{})
 
-  def feed_shadow(circuit, %{kind: :failures, wrong: false, count: count}),
+  def feed_shadow(circuit, %{kind: :failures, client_error?: false, count: count}),
     do: add_shadow(circuit, :failures, count)
 
   def feed_shadow(circuit, _outcome), do: circuit
@@ -90,7 +90,7 @@ defmodule Brama.Admission.Recorder.OfflineRecorder do
   @doc "Notes the times of failures and of successful probes, for the report after the outage."
   @spec note_probe_or_failure(State.t(), Outcome.t(), tuple(), integer() | nil) :: State.t()
   # `offline.generation` is set while the item is due, and a failure then still belongs in it.
-  def note_probe_or_failure(circuit, %{kind: :failures, wrong: false}, _epoch, _started) do
+  def note_probe_or_failure(circuit, %{kind: :failures, client_error?: false}, _epoch, _started) do
     if circuit.reports.offline.generation || State.cut_off?(circuit),
       do: update_in(circuit.reports.offline, &OfflineCalls.failure/1),
       else: circuit

@@ -18,7 +18,7 @@ defmodule Brama.Admission.Recorder.RateAlarm do
         %{view: %{report: %{"rates" => true}, offline: %{rate: rate} = rules}} = circuit,
         outcome
       )
-      when rate != nil and outcome.kind in [:successes, :failures] and not outcome.wrong do
+      when rate != nil and outcome.kind in [:successes, :failures] and not outcome.client_error? do
     circuit =
       update_in(circuit.reports.window, &Window.add(&1, rules, outcome.kind, outcome.count))
 

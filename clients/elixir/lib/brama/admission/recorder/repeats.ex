@@ -16,7 +16,7 @@ defmodule Brama.Admission.Recorder.Repeats do
     with true <- ordinary?(circuit, permit, outcome),
          reason when reason != nil <- Outcome.unprepared(outcome),
          false <- ConsecutiveFailures.can_stop_calls?(circuit, outcome),
-         outcome = %{outcome | details: %{reason: reason}, wrong: false},
+         outcome = %{outcome | details: %{reason: reason}, client_error?: false},
          %State{} = circuit <- add(circuit, outcome) do
       circuit = Reasons.put_failure(circuit, outcome)
       {events, circuit} = Recorder.announce(circuit, :failure, outcome, circuit)
@@ -36,7 +36,7 @@ defmodule Brama.Admission.Recorder.Repeats do
        )
        when map_size(details) == 0 do
     circuit.status.last_failure_time == :erlang.system_time(:millisecond) and
-      match?(%{rule: nil, wrong: false}, ClassRules.classify(circuit, outcome)) and
+      match?(%{rule: nil, client_error?: false}, ClassRules.classify(circuit, outcome)) and
       not Gate.has_successes?(gate) and not Permit.paused?(permit) and
       not (class == "timeout" and Permit.delayed?(permit))
   end

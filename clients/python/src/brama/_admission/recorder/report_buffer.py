@@ -103,7 +103,7 @@ class ReportBuffer:
             self.period = Item()
         for item in [item for item in self.items if item.began < before and not item.permit]:
             self.items.remove(item)
-            # Classes and facts are kept, so that the totals can tell wrong requests from failures.
+            # Classes and facts are kept, so that the totals can tell client errors from failures.
             self.old.summary.add_totals(item.summary)
             self.old.results.add_totals(item.results)
             self.old.facts.extend(item.facts)
