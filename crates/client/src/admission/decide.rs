@@ -498,7 +498,7 @@ impl Gate {
 
     fn count_rejection(&mut self, rejection: &Rejection, now: Instant) {
         self.counted.rejected += 1;
-        // The own breaker counts no rejection of a closed circuit, and none by an operator.
+        // The shadow breaker ignores rejections by a closed circuit, and those by an operator.
         if rejection.state != StateName::Closed && rejection.cause != RejectionCause::Forced {
             self.shadow_breaker.on_rejection(self.view.rules.offline, now);
         }

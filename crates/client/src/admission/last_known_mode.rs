@@ -54,7 +54,7 @@ impl Gate {
         }
     }
 
-    /// The status with the higher revision: that of the last known mode, or that of the cached view.
+    /// The status of the last known mode or of the cached view, whichever has the higher revision.
     fn newest_status(&self) -> Option<&KnownStatus> {
         match self.last_known_mode.revision > self.view.revision {
             true => self.last_known_mode.status.as_ref(),
