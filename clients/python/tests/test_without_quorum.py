@@ -1,4 +1,4 @@
-"""Which mode a circuit obeys without a quorum, and what it tells a cluster that returns."""
+"""Which mode a circuit obeys without a quorum."""
 
 from contextlib import suppress
 
@@ -9,7 +9,7 @@ from brama._base.wire import Json
 from support import throw
 
 FORCED = {"admit": "none", "mode": {"remaining_ms": 10_000}}
-CLOSED, OPEN, HALF_OPEN = ({"admit": admit} for admit in ("all", "none", "ask"))
+CLOSED, OPEN = {"admit": "all"}, {"admit": "none"}
 
 
 class Offline:
@@ -33,10 +33,6 @@ class Offline:
         except Rejected:
             return False
         return True
-
-    def news(self) -> list[Json]:
-        with self.gate.shared.lock:
-            return [item for _, item in self.gate.recorder.take(True, self.now) if "offline" in item]
 
 
 @pytest.mark.parametrize(
@@ -87,36 +83,3 @@ def test_failures_stop_no_call_until_forced_closed_ends() -> None:
     assert all(offline.admits(fails=True) for _ in range(10))
     offline.now += 11
     assert not all(offline.admits(fails=True) for _ in range(10))
-
-
-@pytest.mark.parametrize(
-    ("failures", "ages"),
-    [
-        (0, {"successes": 4}),
-        (1, {"failure_age_ms": 62_000, "successes": 2}),
-        (3, {"failure_age_ms": 60_000}),
-    ],
-)
-def test_a_probe_is_told_once_with_the_last_failure(failures: int, ages: Json) -> None:
-    offline = Offline()
-    offline.get(HALF_OPEN, 5, quorum=True)
-    with offline.circuit.guard():
-        offline.now += 2
-    for number in range(3):
-        offline.now += 1
-        assert offline.admits(fails=number < failures)
-    offline.now += 60
-    assert offline.news() == []
-    for expected in ([{"generation": 7, "summary": {}, "offline": {"probe_age_ms": 65_000} | ages}], []):
-        offline.get(HALF_OPEN, 5, quorum=True)
-        assert offline.news() == expected
-
-
-@pytest.mark.parametrize(("view", "cluster"), [(CLOSED, "c"), (FORCED, "c"), (HALF_OPEN, "other")])
-def test_a_probe_that_means_nothing_is_not_told(view: Json, cluster: str) -> None:
-    offline = Offline()
-    offline.get(HALF_OPEN, 5, quorum=True)
-    assert offline.admits()
-    offline.get(view, 6, True, cluster)
-    offline.get(HALF_OPEN, 7, True, cluster)
-    assert offline.news() == []

@@ -1,8 +1,8 @@
 defmodule Brama.Admission.ClassRules do
   @moduledoc false
-  # Applies a policy's rules for classes of failures, such as `503` or `timeout`, to outcomes. A rule
-  # can ignore a class or count it separately. The rules come from the view, or from the declared
-  # policy until the first view arrives.
+  # Applies a policy's rules for classes of failures, such as `503` or `timeout`, to outcomes. A
+  # rule can ignore a class or count it separately. The rules come from the view, or from the
+  # declared policy until the first view arrives.
 
   alias Brama.{Outcome, Policy}
   alias Brama.Admission.State

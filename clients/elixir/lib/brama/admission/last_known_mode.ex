@@ -59,13 +59,14 @@ defmodule Brama.Admission.LastKnownMode do
   @spec obey(t()) :: t()
   def obey(known), do: %{known | obeyed: known.revision != nil}
 
-  @doc "Forgets the last known mode for a view with a quorum, unless that view is older."
-  @spec replace(t(), String.t(), View.t()) :: t()
-  def replace(%{cluster_id: id, revision: revision} = known, id, view)
-      when revision != nil and view.revision < revision,
-      do: known
+  @doc "Forgets the last known mode after a view with a quorum, unless that view is older."
+  @spec forget(State.t()) :: State.t()
+  def forget(%{admission: %{last_known_mode: known}} = circuit)
+      when known.cluster_id == circuit.cluster_id and known.revision != nil and
+             circuit.view.revision < known.revision,
+      do: circuit
 
-  def replace(_known, _cluster_id, _view), do: %__MODULE__{}
+  def forget(circuit), do: put_in(circuit.admission.last_known_mode, %__MODULE__{})
 
   @spec advance(t()) :: t()
   def advance(known) do

@@ -5,7 +5,6 @@ defmodule Brama.Admission.Permits do
 
   alias Brama.Outcome
   alias Brama.Admission.{Recorder, State}
-  alias Brama.Admission.Recorder.OfflineRecorder
   alias Brama.Base.{Clock, Settings, Wire}
 
   @typedoc """
@@ -53,9 +52,7 @@ defmodule Brama.Admission.Permits do
     circuit = put_in(circuit.admission.asking, nil)
 
     circuit =
-      if is_tuple(result),
-        do: circuit |> end_unanswered() |> OfflineRecorder.online(),
-        else: unanswered(circuit)
+      if is_tuple(result), do: end_unanswered(circuit), else: unanswered(circuit)
 
     case result do
       {:admitted, generation} ->

@@ -10,7 +10,7 @@ defmodule Brama.Admission.Recorder do
   # docs/internals/mechanisms.md.
 
   alias Brama.Outcome
-  alias Brama.Admission.{ClassRules, Events, Gate, OfflineCalls, Outcomes, Reasons, ShadowBreaker}
+  alias Brama.Admission.{ClassRules, Events, Gate, Outcomes, Reasons, ShadowBreaker}
   alias Brama.Admission.{State, Unanswered}
   alias Brama.Admission.Recorder.{ConsecutiveFailures, OfflineRecorder, RateAlarm, ReportBuffer}
   alias Brama.Admission.Recorder.Sampler
@@ -31,7 +31,6 @@ defmodule Brama.Admission.Recorder do
     :load,
     outcomes: %Outcomes{},
     shadow_breaker: %ShadowBreaker{},
-    offline: %OfflineCalls{},
     unanswered: %Unanswered{},
     # The calls of this VM in the current generation, for a policy with a rate.
     window: %{},
@@ -79,7 +78,6 @@ defmodule Brama.Admission.Recorder do
 
     update_in(circuit.reports.unanswered, &Unanswered.note(&1, outcome))
     |> note(outcome, Gate.last_success(gate))
-    |> OfflineRecorder.count_successes(outcome)
     |> record(outcome, gate.epoch)
   end
 
@@ -98,8 +96,6 @@ defmodule Brama.Admission.Recorder do
       else
         circuit
         |> note(outcome, System.system_time(:millisecond))
-        |> OfflineRecorder.note_probe_or_failure(outcome, epoch, started)
-        |> OfflineRecorder.count_successes(outcome)
         |> record(outcome, epoch)
         |> announce(name, outcome, circuit)
       end

@@ -5,7 +5,7 @@ defmodule Brama.Admission.Registration do
   # "Registration" in docs/internals/mechanisms.md.
 
   alias Brama.{Log, Policy}
-  alias Brama.Admission.{Backup, OfflineCalls, State}
+  alias Brama.Admission.{Backup, State}
   alias Brama.Admission.Recorder.ReportBuffer
   alias Brama.Base.{Clock, Name, Settings, Text}
 
@@ -123,9 +123,6 @@ defmodule Brama.Admission.Registration do
     %{name: Name.to_wire(circuit.name), seen: circuit.seen, tag: tag, register: register}
   end
 
-  # Only a view ends a last known mode, or lets the client report its offline probes.
-  defp needs_view?(circuit),
-    do:
-      circuit.admission.last_known_mode.revision != nil or
-        not OfflineCalls.empty?(circuit.reports.offline)
+  # Only a view ends a last known mode.
+  defp needs_view?(circuit), do: circuit.admission.last_known_mode.revision != nil
 end

@@ -2,9 +2,9 @@ defmodule Brama.Admission.RetryDelay do
   @moduledoc false
   # Chooses the `retry_after` of calls that are rejected after the open period has ended.
   #
-  # Only one caller can be the probe. If the others retried at once, they would use up their attempts
-  # while it runs, so the delay grows for as long as the rejections continue. See "Retry delay" in
-  # docs/internals/mechanisms.md.
+  # Only one caller can be the probe. If the others retried at once, they would use up their
+  # attempts while it runs, so the delay grows for as long as the rejections continue. See "Retry
+  # delay" in docs/internals/mechanisms.md.
   #
   # `since` is the first rejection, and `until` the latest time at which a call was told to retry.
 

@@ -13,8 +13,8 @@ defmodule Brama.Admission.Running do
   alias Brama.Outcome.{Classifier, Failure}
 
   # `calls` and `probes` go by monitors. A probe has those of its overdue siblings in `passed`.
-  # `nests_in` is the epoch in which the rejection of an inner call has failed a probe.
-  # `unrun` counts the tests of the dependency in a row that have returned a query which has not run.
+  # `nests_in` is the epoch in which the rejection of an inner call has failed a probe. `unrun`
+  # counts the tests of the dependency in a row that have returned a query which has not run.
   defstruct [:nests_in, calls: %{}, probes: [], unrun: 0]
 
   @type t :: %__MODULE__{}

@@ -266,13 +266,6 @@ defmodule Brama.Admission.State do
     end
   end
 
-  @doc "Whether the offline breaker decides because the cluster cannot."
-  @spec cut_off?(t()) :: boolean()
-  def cut_off?(circuit) do
-    (circuit.offline or circuit.local == :unanswered) and circuit.local != :suspended and
-      not mode?(circuit) and LastKnownMode.in_effect(circuit) == nil
-  end
-
   # Whether the mode of the view applies.
   defp mode?(%{admission: %{last_known_mode: %{obeyed: true}}}), do: false
   defp mode?(%{view: %{mode: mode}}), do: mode != nil and not Clock.passed?(mode.until)
@@ -368,11 +361,7 @@ defmodule Brama.Admission.State do
 
   def set_offline(%{local: local, offline: true} = circuit, false)
       when local in [:offline, :hold],
-      do:
-        %{circuit | offline: false}
-        |> ConsecutiveFailures.end_hold()
-        |> follow_view()
-        |> OfflineRecorder.online()
+      do: %{circuit | offline: false} |> ConsecutiveFailures.end_hold() |> follow_view()
 
   def set_offline(circuit, offline), do: %{circuit | offline: offline}
 
@@ -387,7 +376,6 @@ defmodule Brama.Admission.State do
     %{circuit | view: %{circuit.view | revision: 0, tag: nil}}
     |> Registration.reset_answer()
     |> ReportBuffer.outdate()
-    |> OfflineRecorder.forget_offline()
     |> ConsecutiveFailures.end_hold()
   end
 
@@ -399,7 +387,10 @@ defmodule Brama.Admission.State do
     streamed? = source == :watch and new.admit != :missing
     # `returns?` says that the circuit existed, went missing, and may be back with this view.
     returns? = source != :sync and old.admit == :missing and circuit.seen > 0
-    circuit = if current?, do: circuit |> replace_view(new, wire) |> reconcile(), else: circuit
+
+    circuit =
+      if current?, do: circuit |> replace_view(new, wire) |> LastKnownMode.forget(), else: circuit
+
     circuit = if returns?, do: follow_again(circuit), else: circuit
     # While a stream sends the rules for reports, those from other answers are ignored.
     report = if streamed? or (current? and not circuit.watched), do: new.report, else: old.report
@@ -408,20 +399,6 @@ defmodule Brama.Admission.State do
     circuit = %{circuit | view: %{circuit.view | report: report}, stream_tag: tag}
     circuit = update_in(circuit.reports.load, &Load.follow(&1, circuit.view))
     if streamed?, do: Recorder.obey_stream(%{circuit | watched: true}), else: circuit
-  end
-
-  # A view has come. It ends the last known mode, and the calls seen offline can now be reported.
-  defp reconcile(circuit) do
-    circuit =
-      update_in(
-        circuit.admission.last_known_mode,
-        &LastKnownMode.replace(&1, circuit.cluster_id, circuit.view)
-      )
-
-    # A view does not show that the requests for permits work again.
-    if circuit.local == :unanswered and not circuit.offline,
-      do: circuit,
-      else: OfflineRecorder.online(circuit)
   end
 
   # A missing circuit exists again. A VM with an older policy may have created it, so this VM sends

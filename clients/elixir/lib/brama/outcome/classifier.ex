@@ -155,7 +155,8 @@ defmodule Brama.Outcome.Classifier do
     }
   end
 
-  # `Brama.Outcome.Response` sets this option. Rejected callers must not get another caller's response.
+  # `Brama.Outcome.Response` sets this option. Rejected callers must not get another caller's
+  # response.
   defp option({:response, kind}, outcome) when kind in [:failed, :forbidden],
     do: %{outcome | hidden: true}
 

@@ -257,9 +257,8 @@ class Gate:
     def wanted(self) -> Json:
         """Returns this circuit's entry for a Sync, the request that reports and reads views."""
         wanted = self.registration.wanted(self.state.view)
-        # An empty tag always gets the view. Only a view ends a last known mode, or lets the
-        # client report its offline probes.
-        if self.state.last_known_mode or self.recorder.offline_calls.has_news():
+        # An empty tag always gets the view, and only a view ends a last known mode.
+        if self.state.last_known_mode:
             wanted["tag"] = ""
         return wanted
 
@@ -301,9 +300,6 @@ class Gate:
             self.registration.on_view(view, bool(message.get("unregistered")), now)
             self.load.follow(view.limit, now)
             state.obey(message.get("suspension", {}), now)
-            # A view does not show that the requests for permits work again.
-            if now < state.unanswered_at:
-                self._on_online()
         # A missing circuit that this client has seen before is registered by its next call.
         if "error" in message:
             self.on_refused()
@@ -317,16 +313,10 @@ class Gate:
         self.state.note_mode(View(message, now), now)
         self.changed()
 
-    def _on_online(self) -> None:
-        """Asks for a report if the cluster must learn how the calls went while offline."""
-        if self.recorder.offline_calls.on_online(self.state.view):
-            self.shared.work_queue.flush_early(self.key)
-
     def on_permit(self, grant: Ticket | None, pause: float = 0) -> None:
         """`grant` is None for a refusal. The client does not ask again for `pause` seconds."""
         now = self.shared.now()
         self.permits.ask_at, self.state.unanswered_at = now + pause, inf
-        self._on_online()
         if grant:
             self.permits.keep(grant, now)
             if grant.generation != self.state.view.generation:
@@ -360,7 +350,6 @@ class Gate:
         self.recorder.settle(self.shared.now())
         # The waiting outcomes count only in the new cluster's statistics, and change no state.
         self.recorder.buffer.expire(inf)
-        self.recorder.offline_calls.clear()
         self.registration.start_over()
         self.state.view.tag = ""
         self.state.view.revision = self.state.last_suspension = 0

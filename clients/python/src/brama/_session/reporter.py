@@ -124,8 +124,6 @@ class Reporter:
             self._batch = None
             for gate, _, item in batch.entries:
                 gate.on_reported(item.get("permit_id", ""))
-                if gate.recorder.offline_calls.generation:  # A flush includes what its answer makes due.
-                    self._round.due.setdefault(gate.key, False)
             if not self._round.due:
                 self._flushed, self._round = self._round.flushes, None
                 self._changed.notify_all()

@@ -1,16 +1,10 @@
 defmodule Brama.Admission.Recorder.OfflineRecorder do
   @moduledoc false
-  # Feeds outcomes to the parts that protect a dependency while the cluster cannot decide:
-  #
-  #   - the offline breaker, which then admits and rejects the calls
-  #   - the shadow breaker, which times its probes
-  #   - `Brama.Admission.OfflineCalls`, which tells the cluster of a recovery afterwards
-  #
-  # See "Offline breaker" in docs/internals/mechanisms.md.
+  # Feeds outcomes to the offline breaker, which decides while the cluster cannot, and to the shadow
+  # breaker, which times its probes. See "Offline breaker" in docs/internals/mechanisms.md.
 
   alias Brama.Outcome
-  alias Brama.Admission.{LastKnownMode, OfflineBreaker, OfflineCalls, ShadowBreaker, State}
-  alias Brama.Admission.Recorder.ReportBuffer
+  alias Brama.Admission.{LastKnownMode, OfflineBreaker, ShadowBreaker, State}
   alias Brama.Base.Clock
 
   @spec feed_breaker(State.t(), Outcome.t(), term()) :: State.t()
@@ -86,55 +80,4 @@ defmodule Brama.Admission.Recorder.OfflineRecorder do
         circuit.reports.shadow_breaker,
         &ShadowBreaker.add(&1, kind, calls, view.offline, Clock.now())
       )
-
-  @doc "Notes the times of failures and of successful probes, for the report after the outage."
-  @spec note_probe_or_failure(State.t(), Outcome.t(), tuple(), integer() | nil) :: State.t()
-  # `offline.generation` is set while the item is due, and a failure then still belongs in it.
-  def note_probe_or_failure(circuit, %{kind: :failures, client_error?: false}, _epoch, _started) do
-    if circuit.reports.offline.generation || State.cut_off?(circuit),
-      do: update_in(circuit.reports.offline, &OfflineCalls.failure/1),
-      else: circuit
-  end
-
-  def note_probe_or_failure(
-        %{breaker: %{state: :half_open, generation: local}} = circuit,
-        %{kind: kind},
-        {_, _, local},
-        started
-      )
-      when kind in [:successes, :failures] and started != nil do
-    began = System.convert_time_unit(started, :native, :millisecond)
-
-    if State.cut_off?(circuit),
-      do: put_in(circuit.reports.offline.probe_began, began),
-      else: circuit
-  end
-
-  def note_probe_or_failure(circuit, _outcome, _epoch, _started), do: circuit
-
-  @spec count_successes(State.t(), Outcome.t()) :: State.t()
-  def count_successes(%{reports: %{offline: %{probe_began: nil}}} = circuit, _outcome),
-    do: circuit
-
-  def count_successes(circuit, %{kind: :successes, was_slow: false, count: count}),
-    do: update_in(circuit.reports.offline, &OfflineCalls.successes(&1, count))
-
-  def count_successes(circuit, _outcome), do: circuit
-
-  @doc "The cluster decides again. Reports the offline probes, also for a flush that waits."
-  @spec online(State.t()) :: State.t()
-  def online(%{reports: reports} = circuit) do
-    case OfflineCalls.online(reports.offline, circuit.view) do
-      %{generation: nil} ->
-        forget_offline(circuit)
-
-      offline ->
-        reports = %{reports | offline: offline, recorded: reports.recorded + 1}
-        parked = Enum.map(circuit.parked, &%{&1 | mark: reports.recorded})
-        ReportBuffer.request(%{circuit | reports: reports, parked: parked}, :urgent)
-    end
-  end
-
-  @spec forget_offline(State.t()) :: State.t()
-  def forget_offline(circuit), do: put_in(circuit.reports.offline, %OfflineCalls{})
 end

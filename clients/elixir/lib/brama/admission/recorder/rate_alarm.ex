@@ -2,8 +2,8 @@ defmodule Brama.Admission.Recorder.RateAlarm do
   @moduledoc false
   # Sends the regular report early when this VM's own failure rate reaches the policy's threshold.
   #
-  # The cluster computes rates only from regular reports. Without this alarm, a dead dependency would
-  # get calls for up to a report interval longer than with an in-process breaker.
+  # The cluster computes rates only from regular reports. Without this alarm, a dead dependency
+  # would get calls for up to a report interval longer than with an in-process breaker.
 
   alias Brama.Outcome
   alias Brama.Admission.{State, Window}

@@ -1,11 +1,11 @@
 defmodule Brama.Admission.Recorder.ReportBuffer do
   @moduledoc false
   # Keeps a circuit's outcomes until the session collects them for a report, and asks for an early
-  # report when they cannot wait. `Brama.Admission.Outcomes` merges them into the report's items. See
-  # "When to report" in docs/internals/mechanisms.md.
+  # report when they cannot wait. `Brama.Admission.Outcomes` merges them into the report's items.
+  # See "When to report" in docs/internals/mechanisms.md.
 
   alias Brama.{Log, Outcome}
-  alias Brama.Admission.{Gate, Load, OfflineCalls, Outcomes, Registration, State, Unanswered}
+  alias Brama.Admission.{Gate, Load, Outcomes, Registration, State, Unanswered}
   alias Brama.Base.{Clock, Name}
 
   @doc "Adds an outcome. If that completes the view's `every_calls`, a regular report is due."
@@ -66,8 +66,7 @@ defmodule Brama.Admission.Recorder.ReportBuffer do
       Outcomes.take(reports.outcomes, circuit.view, regular? or reports.regular, cutoff(circuit))
 
     share = min(circuit.view.report["share"] || 0, circuit.link.max_share())
-    {seen_offline, offline} = OfflineCalls.take(reports.offline)
-    {items, load} = Load.state(reports.load, seen_offline ++ items, share)
+    {items, load} = Load.state(reports.load, items, share)
 
     {silence, unanswered} =
       if regular?, do: take_unanswered(circuit), else: {[], reports.unanswered}
@@ -93,7 +92,6 @@ defmodule Brama.Admission.Recorder.ReportBuffer do
     reports = %{
       reports
       | outcomes: outcomes,
-        offline: offline,
         unanswered: unanswered,
         load: load,
         due: nil,

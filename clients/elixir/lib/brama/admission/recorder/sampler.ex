@@ -2,8 +2,9 @@ defmodule Brama.Admission.Recorder.Sampler do
   @moduledoc false
   # Chooses at random the calls that are reported at once and in order.
   #
-  # A large fleet cannot report every call at once. If it did so only for failures, the cluster would
-  # take scattered failures for consecutive ones. See "Sampling" in docs/internals/mechanisms.md.
+  # A large fleet cannot report every call at once. If it did so only for failures, the cluster
+  # would take scattered failures for consecutive ones. See "Sampling" in
+  # docs/internals/mechanisms.md.
 
   alias Brama.Outcome
   alias Brama.Admission.Recorder.ReportBuffer

@@ -13,7 +13,6 @@ from ..._outcome.failure import TIMEOUT
 from ..._outcome.verdict import Failure, Kind
 from ..load import Load
 from ..offline_breaker import Window
-from ..offline_calls import OfflineCalls
 from ..outcomes import FAILED, SUCCEEDED, Item
 from ..registration import Registration
 from ..shared import Shared
@@ -21,7 +20,7 @@ from ..state import State
 from ..ticket import UNCOUNTED, Running, Ticket
 from ..unanswered import Unanswered
 from .consecutive_failures import count_failure, threshold
-from .offline_recorder import OfflineRecorder
+from .offline_recorder import count_for_rate, end_probe
 from .rate_alarm import RateAlarm
 from .report_buffer import ReportBuffer
 from .sampler import share_of
@@ -40,8 +39,6 @@ class Recorder:
         self.buffer = ReportBuffer(shared, key, state)
         self.rate_alarm = RateAlarm(shared, key)
         self.load = Load(shared)
-        self.offline_calls = OfflineCalls()
-        self._offline = OfflineRecorder(state, self.buffer, self.offline_calls)
         self.unanswered = Unanswered()
         # Whether the next success causes an early report.
         self.report_next_success = False
@@ -118,15 +115,17 @@ class Recorder:
             item.complete = True
             work_queue.flush_early(self._key)
         breaker = state.offline_breaker(now)
-        is_client_error = failure is not None and state.view.counts_as_client_error(failure)
+        # The failure, unless it is a client error, which shows that the dependency answers.
+        fault = None if failure and state.view.counts_as_client_error(failure) else failure
         if failure:
             self._last_failure, self._failed_at = failure, now
-            if not is_client_error:
-                state.shadow_breaker.add(1, True, state.view.offline, now)
         else:
             state.shadow_breaker.close()
-        if breaker or failure:
-            self._offline.count(call, failure, is_client_error, now)
+        if fault:
+            state.shadow_breaker.add(1, True, state.view.offline, now)
+        # The success of a probe that was replaced closes the breaker too.
+        if breaker and (breaker.probe is ticket or (not fault and ticket in breaker.probes.by_ticket)):
+            end_probe(state, self.buffer, breaker, fault, now)
         # The rest applies only to ordinary calls of the current generation, and to those that were
         # admitted without a view.
         if not (state.is_current(ticket) or (ticket.generation is None and not ticket.permit)):
@@ -140,7 +139,7 @@ class Recorder:
             # successes tell it that.
             self.report_next_success |= report.failures and report.share is None
             item.rule = state.view.rule_of(failure.error_class)
-            if is_client_error:
+            if not fault:
                 return
             count_failure(self._shared, self._key, state, item, failure, sampled, now)
         else:
@@ -150,7 +149,7 @@ class Recorder:
             window = self.rate_alarm.window
             window.add(1, bool(failure), rules, now)
             if breaker:
-                self._offline.count_for_rate(breaker, failure, now)
+                count_for_rate(breaker, rules, failure, now)
             elif report.rates and window.reaches(rules):
                 self.rate_alarm.ring(now)
 
@@ -235,10 +234,6 @@ class Recorder:
         calls, report = streak.add_to_item(self.buffer.period), streak.report
         if streak.failed_at is not None:
             self._last_failure, self._failed_at = streak.failure, streak.failed_at
-            if self.offline_calls.has_news():
-                self.offline_calls.on_failure(streak.failed_at)
-        # Only the successes after the last failure count as a sign of recovery.
-        self.offline_calls.on_successes(len(calls) - 1 - calls.rfind(FAILED))
         if SUCCEEDED in calls:
             self._state.shadow_breaker.close()
         if failures := len(calls) - 1 - calls.rfind(SUCCEEDED):
@@ -258,7 +253,6 @@ class Recorder:
             state, self._successes = self._state, 0
             item = buffer.add(state.ticket, "successes", now, count=count)
             item.sampled.add("successes", count if state.report.share is None else 0)
-            self.offline_calls.on_successes(count)
             self.rate_alarm.window.add(count, 0, state.view.offline, now)
             state.shadow_breaker.close()
 
@@ -283,8 +277,6 @@ class Recorder:
         if state.report.load:
             for _, item in items:
                 item["load"] = self.load.state(self._share, now)
-        if offline_item := self.offline_calls.take(now):
-            items.append((now, offline_item))
         if regular and (unanswered_item := self.unanswered.take(now)):
             items.append((now, unanswered_item))
         return items
