@@ -50,10 +50,10 @@ func TestNothingWaitsWhileAllNodesRefuse(t *testing.T) {
 	equal(t, client.Health().Dropped, 1)
 }
 
-// hurried has no time left, and never ends.
-type hurried struct{ context.Context }
+// outOfTime has no time left, and never ends.
+type outOfTime struct{ context.Context }
 
-func (hurried) Deadline() (time.Time, bool) { return time.Now(), true }
+func (outOfTime) Deadline() (time.Time, bool) { return time.Now(), true }
 
 func halfOpen(t *testing.T, circuit *Circuit) {
 	must(t, circuit.Open(background, "test", time.Millisecond))
@@ -63,15 +63,15 @@ func halfOpen(t *testing.T, circuit *Circuit) {
 func TestTheNextCallTakesAPermitThatComesLate(t *testing.T) {
 	circuit := connected(t, Settings{})
 	halfOpen(t, circuit)
-	matches(t, circuit.Do(hurried{background}, succeed), ErrTooManyRequests)
-	eventually(t, "a probe", func() bool { return circuit.Do(hurried{background}, succeed) == nil })
+	matches(t, circuit.Do(outOfTime{background}, succeed), ErrTooManyRequests)
+	eventually(t, "a probe", func() bool { return circuit.Do(outOfTime{background}, succeed) == nil })
 	equal(t, status(t, circuit).State, StateClosed)
 }
 
 func TestCloseReturnsAPermitThatNoCallHasTaken(t *testing.T) {
 	first := connected(t, Settings{Policy: Policy{ProbeTimeout: time.Hour}})
 	halfOpen(t, first)
-	matches(t, first.Do(hurried{background}, succeed), ErrTooManyRequests)
+	matches(t, first.Do(outOfTime{background}, succeed), ErrTooManyRequests)
 	must(t, first.client.Close(background))
 	second := connected(t, Settings{Name: first.Name()})
 	equal(t, status(t, second).Totals.Ignored, 1)

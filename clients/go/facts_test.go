@@ -21,7 +21,8 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// tests/integrations/sdks has real libraries. These types have the shapes of those that take too long to build.
+// tests/integrations/sdks has real libraries. These types have the shapes of those that take too
+// long to build.
 type (
 	anError     struct{}
 	googleError struct {
@@ -175,11 +176,11 @@ func TestFurtherFactsBeginABoundedNumberOfItems(t *testing.T) {
 	}
 }
 
-func TestOldAndLateWrongRequestsCountAsSuch(t *testing.T) {
+func TestOldAndLateClientErrorsCountAsSuch(t *testing.T) {
 	config := clusterConfig(t)
 	config.ReportInterval = time.Minute
 	circuit := connectedWith(t, config, Settings{Policy: Policy{Adaptive: On}})
-	// The first is a wrong request by its class, and the second by its facts.
+	// The first is a client error by its class, and the second by its facts.
 	errs := []error{&StatusError{404}, sql.ErrNoRows, errBoom}
 	var late []*Call
 	for _, err := range errs {

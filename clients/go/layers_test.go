@@ -18,9 +18,9 @@ const (
 	maxFiles = 25
 )
 
-// A room is a package below internal/, with what it may know. The compiler forbids only cycles.
-type room struct {
-	// The other rooms that it may import.
+// A layer is a package below internal/, with what it may know. The compiler forbids only cycles.
+type layer struct {
+	// The other layers that it may import.
 	below []string
 	// The names that it may use of the network's packages. With "*", it may use all.
 	network []string
@@ -28,7 +28,7 @@ type room struct {
 	startsGoroutines bool
 }
 
-var rooms = map[string]room{
+var layers = map[string]layer{
 	"base": {startsGoroutines: true},
 	// It reads the errors and responses of these packages, and connects to nothing.
 	"outcome": {below: []string{"base"}, network: []string{
@@ -48,17 +48,17 @@ func isNetworkPackage(path string) bool {
 	return path == "net" || path == "crypto/tls" || strings.HasPrefix(path, "net/")
 }
 
-func (r room) check(t *testing.T, path string) {
+func (l layer) check(t *testing.T, path string) {
 	file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
 	must(t, err)
 	ofNetwork := map[string]bool{}
 	for _, spec := range file.Imports {
 		imported, err := strconv.Unquote(spec.Path.Value)
 		must(t, err)
-		if strings.HasPrefix(imported, modulePath) && !slices.Contains(r.below, strings.TrimPrefix(imported, modulePath+"/internal/")) {
+		if strings.HasPrefix(imported, modulePath) && !slices.Contains(l.below, strings.TrimPrefix(imported, modulePath+"/internal/")) {
 			t.Errorf("%s must not import %s", path, imported)
-		} else if isNetworkPackage(imported) && !slices.Contains(r.network, "*") {
-			if ofNetwork[filepath.Base(imported)] = true; r.network == nil || spec.Name != nil {
+		} else if isNetworkPackage(imported) && !slices.Contains(l.network, "*") {
+			if ofNetwork[filepath.Base(imported)] = true; l.network == nil || spec.Name != nil {
 				t.Errorf("%s must not import %s, or not under another name", path, imported)
 			}
 		}
@@ -66,11 +66,11 @@ func (r room) check(t *testing.T, path string) {
 	ast.Inspect(file, func(node ast.Node) bool {
 		switch node := node.(type) {
 		case *ast.GoStmt:
-			if !r.startsGoroutines {
+			if !l.startsGoroutines {
 				t.Errorf("%s must not start a goroutine", path)
 			}
 		case *ast.SelectorExpr:
-			if from, ok := node.X.(*ast.Ident); ok && ofNetwork[from.Name] && !slices.Contains(r.network, from.Name+"."+node.Sel.Name) {
+			if from, ok := node.X.(*ast.Ident); ok && ofNetwork[from.Name] && !slices.Contains(l.network, from.Name+"."+node.Sel.Name) {
 				t.Errorf("%s must not use %s.%s", path, from.Name, node.Sel.Name)
 			}
 		}
@@ -78,7 +78,7 @@ func (r room) check(t *testing.T, path string) {
 	})
 }
 
-func TestEachRoomKnowsOnlyWhatIsBelowIt(t *testing.T) {
+func TestEachLayerKnowsOnlyWhatIsBelowIt(t *testing.T) {
 	files := map[string]int{}
 	must(t, filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
 		if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
@@ -87,15 +87,15 @@ func TestEachRoomKnowsOnlyWhatIsBelowIt(t *testing.T) {
 		files[filepath.Dir(path)]++
 		// The driver of the conformance suite and the generator of the reference are programs.
 		if parts := strings.Split(filepath.ToSlash(path), "/"); parts[0] == "internal" && parts[1] != "driver" && parts[1] != "reference" {
-			if r, isRoom := rooms[parts[1]]; isRoom {
-				r.check(t, path)
+			if l, isLayer := layers[parts[1]]; isLayer {
+				l.check(t, path)
 			} else {
-				t.Errorf("%s is in no room", path)
+				t.Errorf("%s is in no layer", path)
 			}
 		}
 		return nil
 	}))
-	for name := range rooms {
+	for name := range layers {
 		equal(t, files[filepath.Join("internal", name)] > 0, true)
 	}
 	for folder, count := range files {

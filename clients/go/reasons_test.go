@@ -133,5 +133,5 @@ func TestTheRefusalOfALowFeatureLevelReachesTheProgram(t *testing.T) {
 	config := Config{Endpoints: []string{node.Listener.Addr().String()}, Timeout: 50 * time.Millisecond}
 	config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	must(t, newClient(t, config).MustCircuit(Settings{Name: "pay"}).Do(background, succeed))
-	eventually(t, "the advice", func() bool { return strings.Contains(log.String(), "brama cluster upgrade") })
+	eventually(t, "the hint", func() bool { return strings.Contains(log.String(), "brama cluster upgrade") })
 }

@@ -108,7 +108,7 @@ type stateError string
 func (e stateError) Error() string    { return "refused" }
 func (e stateError) SQLState() string { return string(e) }
 
-func TestTheOfflineBreakerCountsNoWrongRequest(t *testing.T) {
+func TestTheOfflineBreakerCountsNoClientError(t *testing.T) {
 	wrong := []error{&StatusError{404}, &StatusError{401}, stateError("23505"), sql.ErrNoRows, fmt.Errorf("rpc error: code = NotFound desc = no")}
 	real := []error{&Failure{Class: "401"}, &StatusError{429}, &StatusError{503}, stateError("53300"), errBoom}
 	opens := func(policy Policy, err error) bool {

@@ -14,10 +14,10 @@ import (
 	brama "brama.example/brama.git/clients/go"
 )
 
-// leave makes a call that takes so long, and cancels it after patience.
-func leave(circuit *brama.Circuit, takes, patience time.Duration) error {
+// leave makes a call that takes so long, and cancels it after callerTimeout.
+func leave(circuit *brama.Circuit, takes, callerTimeout time.Duration) error {
 	ctx, cancel := context.WithCancel(context.Background())
-	defer time.AfterFunc(patience, cancel).Stop()
+	defer time.AfterFunc(callerTimeout, cancel).Stop()
 	return circuit.Do(ctx, func(ctx context.Context) error { return pass(ctx, takes) })
 }
 
@@ -61,8 +61,8 @@ func leaveDownload(circuit *brama.Circuit, gap time.Duration) error {
 func TestOnlyCallsThatAreAllCancelledAfterTheSameWaitAreThrottled(t *testing.T) {
 	const ms, hour = time.Millisecond, time.Hour
 	type call = func(c *brama.Circuit, index time.Duration) error
-	hang := func(patience time.Duration) call {
-		return func(c *brama.Circuit, _ time.Duration) error { return leave(c, hour, patience) }
+	hang := func(callerTimeout time.Duration) call {
+		return func(c *brama.Circuit, _ time.Duration) error { return leave(c, hour, callerTimeout) }
 	}
 	for title, c := range map[string]struct {
 		// The time between the starts of 100 calls.

@@ -152,7 +152,7 @@ func TestJobsThatReturnOnTimeOutlastTheProbe(t *testing.T) {
 					}
 					wait, _ := rejected.RetryAfter()
 					if attempt == 0 && wait != 3*time.Second {
-						t.Error("the open circuit advises", wait)
+						t.Error("the open circuit has the retry delay", wait)
 					}
 					time.Sleep(wait)
 				}

@@ -117,7 +117,8 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 			return nil
 		} else if waitUntil == 0 {
 			if hasAwaitedProbe {
-				// The wait has delayed this rejection, so blame goes by the time of asking.
+				// The wait has delayed this rejection, so the time of asking decides whether it has
+				// caused a cancellation.
 				t.AdmittedAt = t.askedAt
 			}
 			return g.countRejection(now)
@@ -143,7 +144,8 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 	}
 }
 
-// AdmitAfter admits a call that continues one which was no probe, as a request after a redirect does.
+// AdmitAfter admits a call that continues one which was no probe, as a request after a redirect
+// does.
 func (g *Gate) AdmitAfter(ctx context.Context, t, ended *Ticket, timeout time.Duration) {
 	now := base.Now()
 	t.askedAt, t.AdmittedAt, t.stalled, t.successes = now, now, g.env.Stalls.Before(now), g.allSuccesses.Load()
@@ -158,7 +160,7 @@ func (g *Gate) AdmitAfter(ctx context.Context, t, ended *Ticket, timeout time.Du
 // g.rejection says why.
 func (g *Gate) decide(now base.Instant, call *caller) (*grant, base.Instant) {
 	v := &g.view
-	// 2. View. If none comes, refresh can still apply a heard mode.
+	// 2. View. If none comes, refresh can still apply a last known mode.
 	if until := g.awaitView(now, call); now < until {
 		return nil, until
 	}
@@ -174,15 +176,15 @@ func (g *Gate) decide(now base.Instant, call *caller) (*grant, base.Instant) {
 		return g.reject(causeHold, g.holdReason, RetryHint{pause: retrySoon})
 	// 5. Open.
 	case v.admit == base.AdmitNone:
-		// Admit may repeat this rejection from its cache until the own breaker must count a call.
-		// That counts no forced rejection.
-		cause, fastUntil := causeState, g.own.probeAt
+		// Admit may repeat this rejection from its cache until the shadow breaker must count a
+		// call. That counts no forced rejection.
+		cause, fastUntil := causeState, g.shadow.probeAt
 		if v.modeUntil != 0 {
 			cause, fastUntil = causeForced, base.Never
 		}
 		// The open period has passed, but the next view has not come.
 		if now >= v.retryAt {
-			return g.reject(cause, v.reason, RetryHint{pause: g.advice.next(now)})
+			return g.reject(cause, v.reason, RetryHint{pause: g.retryDelay.next(now)})
 		}
 		// Cache the rejection only while the client gets views, and so is not about to go offline.
 		if g.reject(cause, v.reason, RetryHint{at: v.retryAt}); g.offlineAt == base.Never {

@@ -36,16 +36,16 @@ type Cluster interface {
 	ClusterID() string
 	// MaxShare is the largest share of its calls, from 0 to 1, that a gate may sample.
 	MaxShare() float64
-	// CrowdDelay lengthens the timeouts for the busy nodes of a large fleet. Otherwise it is 0.
-	CrowdDelay() time.Duration
+	// BusyNodeDelay lengthens the timeouts for the busy nodes of a large fleet. Otherwise it is 0.
+	BusyNodeDelay() time.Duration
 	// ReportInterval is the time between two regular reports.
 	ReportInterval() time.Duration
 }
 
 // A Reporter takes the outcomes of gates with Gate.Take.
 type Reporter interface {
-	// Hurry asks for a report of g before the next regular one.
-	Hurry(g *Gate, why Urgency)
+	// FlushEarly asks for a report of g before the next regular one.
+	FlushEarly(g *Gate, why Urgency)
 	// ReportRateAt asks for a regular report of g at that time.
 	ReportRateAt(g *Gate, at base.Instant)
 	// ReportWithin makes the next regular report due after at most limit.

@@ -58,8 +58,8 @@ type Gate struct {
 	successes      uint64
 	successesSince base.Instant
 	// The most that successes may reach, and the probability that a success is sampled.
-	room  uint64
-	share float64
+	successCapacity uint64
+	share           float64
 	// steady says that all calls are admitted without a check, even if some have failed.
 	steady bool
 	streak streak
@@ -78,15 +78,15 @@ type Gate struct {
 	// The offline breaker, or nil while the view decides.
 	breaker *offlineBreaker
 
-	own      ownBreaker
+	shadow   shadowBreaker
 	outcomes outcomes
 	// The kinds of reports that the gate has asked for since its last report.
-	hurried Urgency
+	requestedFlushes Urgency
 
-	timed   timedCalls
-	load    load
-	backlog backlog
-	advice  advice
+	timed      timedCalls
+	load       load
+	backlog    backlog
+	retryDelay retryDelay
 	// The backoff while the view decides. The offline breaker has its own.
 	backoff backoff
 
@@ -100,9 +100,9 @@ type Gate struct {
 	reportNextSuccess bool
 
 	// search is nil if no part of the client fetches views.
-	search       NodeSearch
-	heard        heardMode
-	offlineCalls offlineCalls
+	search        NodeSearch
+	lastKnownMode lastKnownMode
+	offlineCalls  offlineCalls
 
 	// The hold is overdue at holdUntil, which is Never without one. holdSent says that the report
 	// of its failures is on its way.
@@ -249,7 +249,7 @@ func (g *Gate) refresh(now base.Instant) {
 	if state != g.state && (!v.missing() || v.modeUntil != 0 || g.decidesWithoutView(now) || b.state != base.StateClosed) {
 		g.onChange(g.state, state, reason)
 		if g.state = state; state != base.StateHalfOpen {
-			g.advice = advice{}
+			g.retryDelay = retryDelay{}
 		}
 		if state == base.StateClosed {
 			g.lateRounds = 0
@@ -270,10 +270,10 @@ func (g *Gate) refresh(now base.Instant) {
 		g.share = min(*g.report.Share, g.env.Cluster.MaxShare())
 	}
 	// The call that reaches EveryCalls must take the general path, which asks for the report.
-	// Otherwise room only keeps the count well below the most that a node accepts.
-	g.room = maxCount / 4
+	// Otherwise the capacity only keeps the count well below the most that a node accepts.
+	g.successCapacity = maxCount / 4
 	if limit, calls := g.report.EveryCalls, g.outcomes.period.calls.Calls(); limit > calls {
-		g.room = limit - calls - 1
+		g.successCapacity = limit - calls - 1
 	}
 }
 

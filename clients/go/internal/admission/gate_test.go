@@ -26,9 +26,9 @@ func (*fakeClient) IsUnreachable() bool                      { return false }
 func (*fakeClient) LacksQuorum(base.Instant) bool            { return false }
 func (*fakeClient) ClusterID() string                        { return "cluster" }
 func (*fakeClient) MaxShare() float64                        { return 1 }
-func (*fakeClient) CrowdDelay() time.Duration                { return 0 }
+func (*fakeClient) BusyNodeDelay() time.Duration             { return 0 }
 func (*fakeClient) ReportInterval() time.Duration            { return time.Second }
-func (*fakeClient) Hurry(*Gate, Urgency)                     {}
+func (*fakeClient) FlushEarly(*Gate, Urgency)                {}
 func (*fakeClient) ReportRateAt(*Gate, base.Instant)         {}
 func (*fakeClient) ReportWithin(time.Duration, base.Instant) {}
 func (*fakeClient) IsOwn(string) bool                        { return false }

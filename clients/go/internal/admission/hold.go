@@ -53,12 +53,12 @@ func (g *Gate) extendRun(i *item, o *outcome.Outcome, sampled bool, now base.Ins
 		if now.Since(r.began)/time.Duration(limit) <= g.report.Burst.Duration() {
 			i.sampled.add(outcome.Failed, r.unsampled)
 		}
-		g.hurry(Urgent)
+		g.flushEarly(Urgent)
 		if settings := g.env.Settings; settings.OnUnreachable == base.UnreachableAllow {
 			g.runs = g.runs[:0]
 		} else {
 			g.holdUntil, g.holdReason = now.Add(settings.AcquireTimeout), outcome.PublicReason(o.Text())
-			g.own.open(&v.offline, now)
+			g.shadow.open(&v.offline, now)
 		}
 	}
 }

@@ -2,11 +2,14 @@ package admission
 
 import "brama.example/brama.git/clients/go/internal/base"
 
-// This file has the wait of a call for its first view, and the modes from nodes without a quorum.
-// See "Heard modes" in docs/internals/mechanisms.md.
+// This file lets an operator's forced mode reach a client while the cluster has no quorum. A node
+// without a quorum can be out of date, so the gate only remembers the newest mode that such nodes
+// have told it, and obeys that once it has found no node with a quorum. A call's wait for its first
+// view is here too, because the end of that wait is when the last known mode takes effect. See
+// "Heard modes" in docs/internals/mechanisms.md.
 
-// A heardMode is what nodes without a quorum have said, if that is newer than the gate's view.
-type heardMode struct {
+// A lastKnownMode is what nodes without a quorum have said, if that is newer than the gate's view.
+type lastKnownMode struct {
 	// The id of the cluster of those nodes, or "" until one has answered.
 	cluster  string
 	revision uint64
@@ -14,24 +17,25 @@ type heardMode struct {
 	view view
 	// The gate's view does not have the mode yet.
 	isPending bool
-	// The heard mode may decide now, because a call has waited in vain for a node with a quorum.
+	// The last known mode may decide now, because a call has waited in vain for a node with a
+	// quorum.
 	isDue bool
 	// Each node has answered without a quorum, or has failed.
 	isFinal bool
 }
 
-// HearMode takes the view of a node without a quorum, for obeyHeardMode.
-func (g *Gate) HearMode(message *base.CircuitView, cluster string) {
+// OnViewWithoutQuorum takes the view of a node without a quorum, for obeyLastKnownMode.
+func (g *Gate) OnViewWithoutQuorum(message *base.CircuitView, cluster string) {
 	g.update(func(now base.Instant) {
-		h := &g.heard
-		if h.cluster != "" && h.cluster != cluster {
+		m := &g.lastKnownMode
+		if m.cluster != "" && m.cluster != cluster {
 			return
 		}
-		if h.cluster = cluster; message.Revision > max(h.revision, g.view.revision) {
-			h.revision, h.view, h.isPending = message.Revision, newView(message, &g.registration, now), true
-			if h.view.modeUntil != 0 || g.view.modeUntil != 0 {
+		if m.cluster = cluster; message.Revision > max(m.revision, g.view.revision) {
+			m.revision, m.view, m.isPending = message.Revision, newView(message, &g.registration, now), true
+			if m.view.modeUntil != 0 || g.view.modeUntil != 0 {
 				// Without the tag, the next node with a quorum sends its view, which can end the
-				// heard mode.
+				// last known mode.
 				g.view.tag = ""
 			}
 		}
@@ -42,8 +46,8 @@ func (g *Gate) HearMode(message *base.CircuitView, cluster string) {
 func (g *Gate) OnNoQuorum() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if h := &g.heard; !h.isFinal && h.cluster != "" {
-		h.isDue, h.isFinal = true, true
+	if m := &g.lastKnownMode; !m.isFinal && m.cluster != "" {
+		m.isDue, m.isFinal = true, true
 		g.changed(base.Now())
 	}
 }
@@ -57,17 +61,17 @@ func (g *Gate) LacksView() bool {
 
 // awaitView returns until when the call waits for a first view or one after a pause, or 0.
 func (g *Gate) awaitView(now base.Instant, call *caller) base.Instant {
-	v, h := &g.view, &g.heard
+	v, m := &g.view, &g.lastKnownMode
 	until := min(g.staleUntil, g.offlineAt)
 	if v.missing() && (now < g.offlineAt || g.awaitsMode(now)) {
 		until = max(until, g.awaitRegistration(now))
 	}
-	if call.askedAt >= until || (h.isFinal && now < v.modeUntil) {
-		h.isDue = h.isDue || v.missing()
+	if call.askedAt >= until || (m.isFinal && now < v.modeUntil) {
+		m.isDue = m.isDue || v.missing()
 		return 0
 	}
 	if until = min(until, call.view); now >= until {
-		h.isDue = true
+		m.isDue = true
 	} else if g.search != nil && g.offlineAt != base.Never {
 		g.search.Need(until.Since(call.askedAt))
 	}
@@ -76,7 +80,7 @@ func (g *Gate) awaitView(now base.Instant, call *caller) base.Instant {
 
 // wouldAwaitView reports whether awaitView would make a new call wait. It changes nothing.
 func (g *Gate) wouldAwaitView(now base.Instant) bool {
-	if g.env.Cluster.IsUnreachable() || (g.heard.isFinal && now < g.view.modeUntil) {
+	if g.env.Cluster.IsUnreachable() || (g.lastKnownMode.isFinal && now < g.view.modeUntil) {
 		return false
 	}
 	asks := g.view.missing() && (now < g.offlineAt || g.awaitsMode(now))
@@ -86,29 +90,29 @@ func (g *Gate) wouldAwaitView(now base.Instant) bool {
 // awaitsMode reports whether the circuit has never had a view, while a node without a quorum is in
 // reach and could tell its mode. The first calls then wait for that, even if the client is offline.
 func (g *Gate) awaitsMode(now base.Instant) bool {
-	return g.heard.cluster == "" && g.view.revision == 0 && !g.env.Alone.Load() && g.env.Cluster.LacksQuorum(now)
+	return g.lastKnownMode.cluster == "" && g.view.revision == 0 && !g.env.Alone.Load() && g.env.Cluster.LacksQuorum(now)
 }
 
-// obeyHeardMode sets or lifts the mode of the gate's view, once the client has found no quorum.
-func (g *Gate) obeyHeardMode(now base.Instant) {
-	h := &g.heard
-	if !h.isPending || (!h.isDue && now < g.offlineAt) {
+// obeyLastKnownMode sets or lifts the mode of the gate's view, once the client has found no quorum.
+func (g *Gate) obeyLastKnownMode(now base.Instant) {
+	m := &g.lastKnownMode
+	if !m.isPending || (!m.isDue && now < g.offlineAt) {
 		return
 	}
-	h.isPending, h.isDue = false, true
-	if now < h.view.modeUntil {
-		g.replaceView(g.view.withModeOf(&h.view), now)
+	m.isPending, m.isDue = false, true
+	if now < m.view.modeUntil {
+		g.replaceView(g.view.withModeOf(&m.view), now)
 	} else if now < g.view.modeUntil {
 		g.replaceView(g.view.withModeOf(&view{admit: base.AdmitAll, state: base.StateClosed, modeUntil: now}), now)
 	}
 }
 
-// reviewHeardMode lets a view with a quorum end the heard mode, unless that is newer.
-func (g *Gate) reviewHeardMode() {
-	if h := &g.heard; h.revision > g.view.revision && h.cluster == g.env.Cluster.ClusterID() {
-		h.isPending, g.view.tag = true, ""
+// reviewLastKnownMode lets a view with a quorum end the last known mode, unless that is newer.
+func (g *Gate) reviewLastKnownMode() {
+	if m := &g.lastKnownMode; m.revision > g.view.revision && m.cluster == g.env.Cluster.ClusterID() {
+		m.isPending, g.view.tag = true, ""
 	} else {
-		*h = heardMode{}
+		*m = lastKnownMode{}
 	}
 }
 

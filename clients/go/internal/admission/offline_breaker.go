@@ -26,7 +26,7 @@ type offlineBreaker struct {
 	earlier *probes
 	// The recent calls, for a policy with a failure rate.
 	window window
-	// A view, a hold or a suspension has opened the breaker, so Gate.own times its probes.
+	// A view, a hold or a suspension has opened the breaker, so Gate.shadow times its probes.
 	inherited bool
 	backoff   backoff
 }
@@ -103,7 +103,7 @@ func (g *Gate) localCause() Cause {
 // refreshBreaker makes sure that there is a breaker exactly while the view does not decide.
 func (g *Gate) refreshBreaker(now base.Instant) {
 	v := &g.view
-	g.obeyHeardMode(now)
+	g.obeyLastKnownMode(now)
 	// A mode outranks each cause for being offline.
 	offline := (now >= min(g.offlineAt, g.unansweredAt) || v.missing()) && now >= v.modeUntil
 	if !offline && !g.suspended && now < g.holdUntil {
@@ -114,7 +114,7 @@ func (g *Gate) refreshBreaker(now base.Instant) {
 		g.breaker = &offlineBreaker{state: base.StateClosed}
 		switch {
 		case g.holdUntil != base.Never:
-			g.breaker.inherit(g.holdReason, g.own.retryAt(&v.offline, min(now, g.holdUntil)))
+			g.breaker.inherit(g.holdReason, g.shadow.retryAt(&v.offline, min(now, g.holdUntil)))
 		// A view with a mode hides the underlying state, so the breaker begins closed.
 		case v.modeUntil != 0:
 		case v.admit == base.AdmitNone:
@@ -127,7 +127,7 @@ func (g *Gate) refreshBreaker(now base.Instant) {
 	g.breaker.advance(now)
 }
 
-// spares reports whether o is a wrong request for which no user has a rule.
+// spares reports whether o is a client error for which no user has a rule.
 func (g *Gate) spares(o *outcome.Outcome) bool {
 	return o.Kind == outcome.Failed && o.IsClientError(g.MayBeAdaptive()) && !g.view.hasOwnRule(o.Class)
 }
@@ -137,7 +137,7 @@ func (g *Gate) endLocalProbe(o *outcome.Outcome, isExcused bool, now base.Instan
 	if o.Kind == outcome.Failed && !isExcused {
 		until := now.Add(g.view.offline.Open)
 		if g.breaker.inherited {
-			until = g.own.retryAt(&g.view.offline, now)
+			until = g.shadow.retryAt(&g.view.offline, now)
 		}
 		g.breaker.open(outcome.PublicReason(o.Text()), until)
 		return
@@ -156,7 +156,7 @@ func (g *Gate) obey(s *base.Suspension, now base.Instant) {
 	g.suspended, g.lastSuspension = true, s.Revision
 	g.refreshBreaker(now)
 	// The failures are this client's own, so a breaker of this process alone would be open too.
-	g.own.open(&g.view.offline, now)
+	g.shadow.open(&g.view.offline, now)
 	g.breaker.inherit(s.Reason, now.Add(s.Remaining.OrForever()))
 }
 

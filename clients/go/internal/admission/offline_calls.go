@@ -47,7 +47,7 @@ func (g *Gate) reportOfflineCalls() {
 		g.offlineCalls = offlineCalls{}
 	} else if g.offlineCalls.generation == 0 {
 		g.offlineCalls.generation = v.generation
-		g.hurry(Urgent)
+		g.flushEarly(Urgent)
 	}
 }
 

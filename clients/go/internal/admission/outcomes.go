@@ -95,7 +95,7 @@ func (t *tally) count(o *outcome.Outcome, count uint64, withOrder bool) {
 	}
 }
 
-// countClass leaves out a new class if the tally has no room.
+// countClass leaves out a new class if the tally is full.
 func (t *tally) countClass(class string, count uint64) {
 	if len(t.classes) < MaxClasses || t.classes[class] > 0 {
 		if t.classes == nil {
@@ -166,7 +166,7 @@ func (i *item) count(o *outcome.Outcome, count uint64, withOrder bool) {
 	i.hasSlow = i.hasSlow || o.WasSlow || o.Kind == outcome.Slow
 }
 
-// countClientErrors leaves out a new status if the item has no room.
+// countClientErrors leaves out a new status if the item is full.
 func (i *item) countClientErrors(status int, count uint64) {
 	if len(i.clientErrors) < maxStatuses || i.clientErrors[status] > 0 {
 		if i.clientErrors == nil {
@@ -326,9 +326,9 @@ func (w *outcomes) takeOld() (items []item) {
 	return items
 }
 
-// makeRoomFor ends the last item if it cannot take the facts of this failure.
-func (w *outcomes) makeRoomFor(f *outcome.Failure) {
-	if count := len(w.items); count > 0 && count < maxItemsWithFacts && !w.items[count-1].facts.HasRoomFor(f) {
+// ensureCapacityFor ends the last item if it cannot take the facts of this failure.
+func (w *outcomes) ensureCapacityFor(f *outcome.Failure) {
+	if count := len(w.items); count > 0 && count < maxItemsWithFacts && !w.items[count-1].facts.HasCapacityFor(f) {
 		w.items[count-1].complete = true
 	}
 }

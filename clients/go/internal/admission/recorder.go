@@ -76,7 +76,7 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 		draw = rand.Float64()
 	}
 	// The first fast path.
-	if t.grant == g.quiet && o.Kind == outcome.Succeeded && t.ClientError == 0 && !o.WasSlow && draw >= g.share && g.successes < g.room {
+	if t.grant == g.quiet && o.Kind == outcome.Succeeded && t.ClientError == 0 && !o.WasSlow && draw >= g.share && g.successes < g.successCapacity {
 		if g.successes++; g.successes == 1 {
 			g.successesSince = base.Now()
 		}
@@ -139,13 +139,13 @@ func (g *Gate) countResult(t *Ticket, o *outcome.Outcome, draw float64, now base
 	// An item states only the time to retry of its last failure, so nothing may follow this one.
 	if o.RetryAfter > 0 && report.RetryAfter {
 		i.complete = true
-		g.hurry(Urgent)
+		g.flushEarly(Urgent)
 	}
 	isExcused := g.spares(o)
 	if isFailure && !isExcused {
-		g.own.add(1, true, &g.view.offline, now)
+		g.shadow.add(1, true, &g.view.offline, now)
 	} else if !isFailure {
-		g.own = ownBreaker{}
+		g.shadow = shadowBreaker{}
 	}
 	b := g.breaker
 	// If another probe has replaced this one, its success still counts, but not its failure.
@@ -158,9 +158,9 @@ func (g *Gate) countResult(t *Ticket, o *outcome.Outcome, draw float64, now base
 	}
 	// The first success after a failure is urgent too, because it ends the cluster's count.
 	if (isFailure && report.Failures) || (!isFailure && g.reportNextSuccess) {
-		g.hurry(Urgent)
+		g.flushEarly(Urgent)
 	} else if sampled && report.Share != nil {
-		g.hurry(Early)
+		g.flushEarly(Early)
 	}
 	if isExcused {
 		return i
@@ -186,11 +186,11 @@ func (g *Gate) countResult(t *Ticket, o *outcome.Outcome, draw float64, now base
 	return i
 }
 
-// hurry asks for a report, once for each urgency until the outcomes are taken.
-func (g *Gate) hurry(why Urgency) {
-	if g.hurried&why == 0 {
-		g.hurried |= why
-		g.env.Reporter.Hurry(g, why)
+// flushEarly asks for a report, once for each urgency until the outcomes are taken.
+func (g *Gate) flushEarly(why Urgency) {
+	if g.requestedFlushes&why == 0 {
+		g.requestedFlushes |= why
+		g.env.Reporter.FlushEarly(g, why)
 	}
 }
 
@@ -239,7 +239,7 @@ func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base
 	// A late call keeps its generation if it has a permit, or if the dependency has asked for a
 	// pause.
 	if !g.env.Alone.Load() && granted.epoch == g.current.epoch && (!late || granted.permit != "" || o.RetryAfter > 0) {
-		w.makeRoomFor(&o.Failure)
+		w.ensureCapacityFor(&o.Failure)
 		i = w.itemFor(granted, o.Kind, rule, now)
 	}
 	i.count(o, count, g.report.Order && i != &w.old)
@@ -249,12 +249,12 @@ func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base
 		g.keepFailure(i, o)
 	}
 	if granted.permit != "" {
-		g.hurry(Urgent)
+		g.flushEarly(Urgent)
 	} else if g.hasPeriod(granted) && g.isOrdinary(granted) {
 		if w.period.began == 0 {
 			w.period.began = now
 		}
-		// For a rate, a wrong request is a good call.
+		// For a rate, a client error is a good call.
 		if g.spares(o) {
 			o = &outcome.Outcome{Kind: outcome.Succeeded, WasSlow: o.WasSlow}
 		}
@@ -263,7 +263,7 @@ func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base
 			g.recent.add(o.Kind, count, &g.view.offline, now)
 		}
 		if limit := g.report.EveryCalls; limit > 0 && w.period.calls.Calls() >= limit {
-			g.hurry(Regular)
+			g.flushEarly(Regular)
 		}
 	}
 	return i
@@ -310,7 +310,7 @@ func (g *Gate) settle(now base.Instant) {
 // settleSuccesses moves the successes of the fast path into their item.
 func (g *Gate) settleSuccesses() {
 	if count := g.successes; count > 0 {
-		g.successes, g.own = 0, ownBreaker{}
+		g.successes, g.shadow = 0, shadowBreaker{}
 		if i := g.record(g.current, &outcome.Outcome{Kind: outcome.Succeeded}, count, g.successesSince); g.report.Share == nil {
 			i.sampled.add(outcome.Succeeded, count)
 		}

@@ -127,7 +127,7 @@ func (g *Gate) countRejection(now base.Instant) error {
 	g.rejections.Add(1)
 	g.backOff(now)
 	if cause := g.rejection.Cause; cause != causeForced && cause != causeRamp && cause != causeShedding && cause != causeUnanswered {
-		g.own.add(1, false, &g.view.offline, now)
+		g.shadow.add(1, false, &g.view.offline, now)
 	}
 	return g.rejectionError
 }

@@ -26,7 +26,7 @@ type RejectionLog struct {
 
 	mu sync.Mutex
 	// How many more lines may name a circuit in this period.
-	room        int
+	linesLeft   int
 	periodUntil base.Instant
 	// How many circuits have begun and have stopped to reject calls in this period, without a line.
 	begun, ended int
@@ -100,8 +100,8 @@ func (l *RejectionLog) update(c *loggedCircuit, now base.Instant) {
 	l.beginPeriod(now)
 	rejects := c.rejects
 	// If the log has named a circuit as rejecting, it must also name its recovery. So that line
-	// waits for room, and is never only counted.
-	if rejects != c.logged && ((rejects && now < c.quietUntil) || (!rejects && c.named && l.room == 0)) {
+	// waits for a free line, and is never only counted.
+	if rejects != c.logged && ((rejects && now < c.quietUntil) || (!rejects && c.named && l.linesLeft == 0)) {
 		l.waiting[c] = true
 		return
 	}
@@ -109,18 +109,18 @@ func (l *RejectionLog) update(c *loggedCircuit, now base.Instant) {
 		return
 	}
 	if c.logged = rejects; rejects {
-		c.named, c.quietUntil = l.room > 0, now.Add(rejectionPeriod)
+		c.named, c.quietUntil = l.linesLeft > 0, now.Add(rejectionPeriod)
 	}
 	switch {
 	case rejects && c.named:
-		l.room--
+		l.linesLeft--
 		why := c.rejection.Explanation()
 		if c.failure != "" {
 			why += ". The last failure of this process: " + c.failure
 		}
 		l.add(slog.LevelWarn, "the circuit %s rejects calls (%s)%s", c.name, c.rejection.Cause, why)
 	case c.named:
-		l.room--
+		l.linesLeft--
 		l.add(slog.LevelInfo, "the circuit %s admits calls again", c.name)
 	case rejects:
 		l.begun++
@@ -139,7 +139,7 @@ func (l *RejectionLog) beginPeriod(now base.Instant) {
 	if l.ended > 0 {
 		l.add(slog.LevelInfo, "%d more circuits admit calls again", l.ended)
 	}
-	l.room, l.periodUntil, l.begun, l.ended = maxRejectionLines, now.Add(rejectionPeriod), 0, 0
+	l.linesLeft, l.periodUntil, l.begun, l.ended = maxRejectionLines, now.Add(rejectionPeriod), 0, 0
 }
 
 // plan sets the timer for check, if anything waits.

@@ -9,31 +9,31 @@ import (
 
 // See "Advice" in docs/internals/mechanisms.md.
 
-// Each case has the time of a rejection and the least advice for it, in milliseconds. The last call
-// comes over 1 s after all advised times, so the advice begins again.
-func TestTheAdviceGrowsUntilNoCallReturns(t *testing.T) {
-	var advice advice
+// Each case has the time of a rejection and the least delay for it, in milliseconds. The last call
+// comes over 1 s after all callers were due back, so the delay starts over.
+func TestTheRetryDelayGrowsUntilNoCallReturns(t *testing.T) {
+	var delay retryDelay
 	for _, c := range []struct{ at, least base.Millis }{{0, 500}, {1000, 2500}, {4000, 8500}, {13000, 20000}, {45000, 500}} {
-		pause := advice.next(base.ClockOrigin.Add(c.at.Duration()))
+		pause := delay.next(base.ClockOrigin.Add(c.at.Duration()))
 		equal(t, pause >= c.least.Duration() && pause <= c.least.Duration()*3/2, true)
 	}
 }
 
 // After the open period, the cached rejection would say to retry at once. The cache is used only
-// while the own breaker is open, so the test first has enough calls rejected.
-func TestAViewThatOutlastsItsOpenPeriodAdvisesAPause(t *testing.T) {
+// while the shadow breaker is open, so the test first has enough calls rejected.
+func TestAViewThatOutlastsItsOpenPeriodGivesARetryDelay(t *testing.T) {
 	hour := base.Millis(3_600_000)
 	g := streamedGate(base.CircuitView{Admit: base.AdmitNone, State: base.StateOpen, Generation: 1, RetryAfter: &hour})
-	advised := func() time.Duration {
+	retryAfter := func() time.Duration {
 		wait, _ := refused(t, background, g).Retry.Remaining()
 		return wait
 	}
-	eventually(t, "the opening of the own breaker", func() bool {
-		advised()
+	eventually(t, "the opening of the shadow breaker", func() bool {
+		retryAfter()
 		return base.Instant(g.fastRejectionUntil.Load()) > base.Now()
 	})
 	g.update(func(now base.Instant) { g.view.retryAt = now.Add(20 * time.Millisecond) })
-	advised()
+	retryAfter()
 	time.Sleep(20 * time.Millisecond)
-	equal(t, advised() >= firstAdvice, true)
+	equal(t, retryAfter() >= firstRetryDelay, true)
 }

@@ -14,8 +14,8 @@ import (
 // in docs/internals/mechanisms.md.
 
 const (
-	// A cancellation within this time after the rejection of a sibling is blamed on that rejection.
-	blameWindow = 250 * time.Millisecond
+	// A cancellation within this time after the rejection of a sibling counts as caused by it.
+	cancellationCauseWindow = 250 * time.Millisecond
 	// After so many late rounds, the next probe is a trial.
 	maxLateRounds = 3
 )
@@ -42,14 +42,14 @@ func (g *Gate) NoteUnanswered(t *Ticket) {
 	}
 }
 
-// isBlamed reports whether this is the grant of a probe whose cancellation follows the rejection of
-// a sibling. It needs the lock.
-func (g *grant) isBlamed(now base.Instant) bool {
+// isCancelledByRejection reports whether this is the grant of a probe whose cancellation follows
+// the rejection of a sibling. It needs the lock.
+func (g *grant) isCancelledByRejection(now base.Instant) bool {
 	if g.period == nil {
 		return false
 	}
 	probe, cancelledAt := g.period.find(g), cmp.Or(base.Instant(g.cancellation.at.Load()), now)
-	return probe != nil && probe.hasRejectedSibling && !probe.hasAwaitedProbe && cancelledAt.Since(probe.rejectedAt) <= blameWindow
+	return probe != nil && probe.hasRejectedSibling && !probe.hasAwaitedProbe && cancelledAt.Since(probe.rejectedAt) <= cancellationCauseWindow
 }
 
 // startProbe watches for the cancellation of a new probe, and makes it a trial if one is due.
@@ -62,7 +62,7 @@ func (g *Gate) startProbe(ctx context.Context, granted *grant, hasAwaitedProbe b
 	}
 }
 
-// endProbe blames a rejection, counts a late round or ends a trial. It then wakes the siblings.
+// endProbe finds the cause of a cancellation, or ends a trial. It then wakes the siblings.
 func (g *Gate) endProbe(granted *grant, o *outcome.Outcome) {
 	granted.cancellation.stop()
 	probes := granted.period
@@ -76,7 +76,7 @@ func (g *Gate) endProbe(granted *grant, o *outcome.Outcome) {
 		probes.siblingsWait = true
 	// These probes are no evidence.
 	case !o.Cancelled || !probe.hasRejectedSibling || probe.hasAwaitedProbe:
-	case granted.isBlamed(base.Now()):
+	case granted.isCancelledByRejection(base.Now()):
 		probes.siblingsWait = true
 	case !probe.isRoundCounted && g.state != base.StateClosed:
 		g.lateRounds++
@@ -104,7 +104,7 @@ func (g *Gate) decideBesideProbe(probes *probes, now base.Instant, call *caller,
 }
 
 func (g *Gate) rejectBesideProbe(now base.Instant) (*grant, base.Instant) {
-	pause := g.advice.next(now)
+	pause := g.retryDelay.next(now)
 	if b := g.breaker; b != nil {
 		return g.reject(g.localCause(), b.reason, RetryHint{pause: pause})
 	}

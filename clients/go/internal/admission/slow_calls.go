@@ -106,6 +106,6 @@ func (g *Gate) checkSlowCallsAt(at base.Instant) {
 func (g *Gate) countSlow(granted *grant, now base.Instant) {
 	g.record(granted, &outcome.Outcome{Kind: outcome.Slow}, 1, now)
 	if g.report.SlowCalls {
-		g.hurry(Urgent)
+		g.flushEarly(Urgent)
 	}
 }

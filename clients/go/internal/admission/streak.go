@@ -25,7 +25,7 @@ type streak struct {
 	// The consecutive failures that begin a hold or open the breaker, or 0.
 	limit int
 	// How many more calls the streak may count.
-	room uint64
+	capacity uint64
 }
 
 // beginStreak begins a streak if that is safe. It follows the refresh after a failure in i.
@@ -35,22 +35,22 @@ func (g *Gate) beginStreak(granted *grant, i *item, o *outcome.Outcome) {
 	waits := g.reportNextSuccess && !g.report.Failures
 	if g.steady && !g.spares(o) && granted == g.current && !o.WasSlow && !i.complete && !waits && g.view.offline.Rate == 0 {
 		rule := g.view.ruleOf(o.Class)
-		g.streak, g.quiet = streak{granted, i, o.Class, rule, g.limitOf(rule), min(g.room, maxStreak)}, nil
+		g.streak, g.quiet = streak{granted, i, o.Class, rule, g.limitOf(rule), min(g.successCapacity, maxStreak)}, nil
 	}
 }
 
 // extendStreak counts a call and returns true, unless the call needs the general path.
 func (g *Gate) extendStreak(granted *grant, o *outcome.Outcome, draw float64) bool {
 	s, report := &g.streak, &g.report
-	if granted != s.grant || s.room == 0 || o.WasSlow || o.Kind > outcome.Failed || draw < g.shareOf(o.Kind) {
+	if granted != s.grant || s.capacity == 0 || o.WasSlow || o.Kind > outcome.Failed || draw < g.shareOf(o.Kind) {
 		return false
 	}
 	if o.Kind == outcome.Succeeded {
-		g.reportNextSuccess, g.runs, g.own = false, g.runs[:0], ownBreaker{}
+		g.reportNextSuccess, g.runs, g.shadow = false, g.runs[:0], shadowBreaker{}
 	} else if !g.extendStreakRun(o) {
 		return false
 	}
-	s.room--
+	s.capacity--
 	s.item.count(o, 1, report.Order && s.item != &g.outcomes.old)
 	if report.Share == nil {
 		s.item.sampled.add(o.Kind, 1)
@@ -64,7 +64,7 @@ func (g *Gate) extendStreak(granted *grant, o *outcome.Outcome, draw float64) bo
 // extendStreakRun adds a failure to its run and returns true, unless it needs the general path.
 func (g *Gate) extendStreakRun(o *outcome.Outcome) bool {
 	s := &g.streak
-	if o.RetryAfter > 0 || o.Class != s.class || s.limit == 1 || g.spares(o) || !s.item.facts.HasRoomFor(&o.Failure) {
+	if o.RetryAfter > 0 || o.Class != s.class || s.limit == 1 || g.spares(o) || !s.item.facts.HasCapacityFor(&o.Failure) {
 		return false
 	}
 	index := slices.IndexFunc(g.runs, func(r run) bool { return r.rule == s.rule })
@@ -80,8 +80,8 @@ func (g *Gate) extendStreakRun(o *outcome.Outcome) bool {
 	} else if g.report.Failures {
 		g.reportNextSuccess = true
 	}
-	// Without the clock, only the next call on the general path can open the own breaker.
-	g.own.attempts, g.own.failures = g.own.attempts+1, g.own.failures+1
+	// Without the clock, only the next call on the general path can open the shadow breaker.
+	g.shadow.attempts, g.shadow.failures = g.shadow.attempts+1, g.shadow.failures+1
 	g.keepFailure(s.item, o)
 	return true
 }

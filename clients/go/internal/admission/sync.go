@@ -29,7 +29,7 @@ func (g *Gate) Take(isRegular bool) (items []TakenItem, every time.Duration) {
 	now := base.Now()
 	g.settle(now)
 	// OnReported must know that this report carries the hold's failures and the ended probes.
-	g.holdSent, g.hurried = g.holdUntil != base.Never, 0
+	g.holdSent, g.requestedFlushes = g.holdUntil != base.Never, 0
 	g.probes.onSent()
 	items = g.outcomes.take(g.name, &g.report, g.current.generation, isRegular)
 	if g.refresh(now); g.report.Load {
@@ -97,8 +97,8 @@ func (g *Gate) Attach(search NodeSearch, offlineAt base.Instant) {
 	g.update(func(base.Instant) { g.offlineAt, g.search = offlineAt, search })
 }
 
-// Forget gives the gate up, unless a call waits for it or needs its state. The gate still counts the
-// calls that end later, and its owner must have them reported.
+// Forget gives the gate up, unless a call waits for it or needs its state. The gate still counts
+// the calls that end later, and its owner must have them reported.
 func (g *Gate) Forget() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -125,7 +125,7 @@ func (g *Gate) OnNewCluster() {
 		g.beginEpoch(now)
 		g.view.tag, g.view.revision, g.streamed = "", 0, false
 		g.seen, g.unregistered, g.registerAt, g.lastSuspension = 0, false, 0, 0
-		g.hasFollowed, g.heard, g.offlineCalls = false, heardMode{}, offlineCalls{}
+		g.hasFollowed, g.lastKnownMode, g.offlineCalls = false, lastKnownMode{}, offlineCalls{}
 	})
 }
 
@@ -143,7 +143,7 @@ func (g *Gate) OnView(message *base.CircuitView, fromStream bool) {
 		}
 		if message.Revision >= g.view.revision {
 			g.replaceView(newView(message, &g.registration, now), now)
-			g.reviewHeardMode()
+			g.reviewLastKnownMode()
 			// A view does not bring back a circuit that is offline only for lack of answers about
 			// permits.
 			if g.offlineAt != base.Never || now < g.unansweredAt {
@@ -176,14 +176,14 @@ func (g *Gate) replaceView(v view, now base.Instant) {
 		g.current, g.outcomes.period = &grant{generation: v.generation, epoch: g.current.epoch}, item{}
 		g.recent, g.probes = window{}, &probes{}
 		if v.admit == base.AdmitAll {
-			g.own = ownBreaker{}
+			g.shadow = shadowBreaker{}
 		} else if v.admit == base.AdmitNone {
-			g.advice = advice{}
+			g.retryDelay = retryDelay{}
 		}
 	}
 	// The clients of a large fleet must not all ask for a permit at once.
 	if v.admit == base.AdmitAsk && (isNew || g.view.admit != base.AdmitAsk) {
-		g.askAt = now.Add(base.Jitter(g.env.Cluster.CrowdDelay(), 0, 1))
+		g.askAt = now.Add(base.Jitter(g.env.Cluster.BusyNodeDelay(), 0, 1))
 	}
 	if isNew || v.modeUntil != 0 || v.admit != g.view.admit || v.rejection.Down != g.view.rejection.Down {
 		g.backoff = backoff{}

@@ -6,7 +6,7 @@ package base
 
 import "time"
 
-// Settings are the options of a client that the rooms need, with variables and defaults
+// Settings are the options of a client that the layers need, with variables and defaults
 // filled in. brama.Config documents them. They never change.
 type Settings struct {
 	Standalone bool

@@ -25,8 +25,8 @@ func (e FactEntries) indexOf(f *Failure) int {
 	})
 }
 
-// HasRoomFor reports whether Add would count the facts of the failure, or it has none.
-func (e FactEntries) HasRoomFor(f *Failure) bool {
+// HasCapacityFor reports whether Add would count the facts of the failure, or it has none.
+func (e FactEntries) HasCapacityFor(f *Failure) bool {
 	return f.Facts == nil || len(e) < maxFactEntries || e.indexOf(f) >= 0
 }
 

@@ -9,7 +9,7 @@ import (
 // A database quotes the values that it refuses, and wrappers and groups copy its text. This file
 // keeps those texts out of reasons: "Reasons" in docs/internals/protocol.md.
 
-// quotingTypes are the wrong requests of ORMs that have no code, and whose texts can have a value.
+// quotingTypes are the client errors of ORMs that have no code, and whose texts can have a value.
 var quotingTypes = map[string]bool{"ent.ConstraintError": true, "ent.ValidationError": true}
 
 // refusals are the errors of a tree with which a database has refused a request as wrong.

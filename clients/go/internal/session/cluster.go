@@ -11,7 +11,7 @@ import (
 )
 
 // From this spread_ms on, "Fleets of thousands" in docs/internals/protocol.md applies.
-const crowdedSpread = 100 * time.Millisecond
+const busyNodeSpread = 100 * time.Millisecond
 
 // IsConnected reports whether there are gates, and a node with a quorum sends all their views.
 func (rt *Runtime) IsConnected() bool {
@@ -45,18 +45,18 @@ func (rt *Runtime) ReportInterval() time.Duration {
 
 // LacksQuorum reports whether a node has lately answered without a quorum.
 func (rt *Runtime) LacksQuorum(now base.Instant) bool {
-	return now < base.Instant(rt.noQuorumAt.Load()).Add(noQuorumMemory+rt.CrowdDelay())
+	return now < base.Instant(rt.noQuorumAt.Load()).Add(noQuorumMemory+rt.BusyNodeDelay())
 }
 
-// CrowdDelay is what a client of a large fleet adds to its timeouts, and else 0.
-func (rt *Runtime) CrowdDelay() time.Duration {
-	if spread := rt.pace.Load().Spread.Duration(); spread >= crowdedSpread {
+// BusyNodeDelay is what a client of a large fleet adds to its timeouts, and else 0.
+func (rt *Runtime) BusyNodeDelay() time.Duration {
+	if spread := rt.pace.Load().Spread.Duration(); spread >= busyNodeSpread {
 		return 2 * spread
 	}
 	return 0
 }
 
-func (rt *Runtime) attemptTimeout() time.Duration { return 2*time.Second + rt.CrowdDelay() }
+func (rt *Runtime) attemptTimeout() time.Duration { return 2*time.Second + rt.BusyNodeDelay() }
 
 // nodeTimeout is timeout_ms: a little less than the client waits.
 func nodeTimeout(timeout time.Duration) int64 {

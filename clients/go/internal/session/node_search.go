@@ -130,7 +130,7 @@ func (s *nodeSearch) askOneByOne(nodes []transport.Node, gates []*admission.Gate
 func (s *nodeSearch) askAll(nodes []transport.Node, gates []*admission.Gate) time.Duration {
 	next, answered := base.Forever, len(gates)
 	for _, at := range nodes {
-		last, wait := s.askIfDue(at, gates, searchInterval+s.watcher.runtime.CrowdDelay())
+		last, wait := s.askIfDue(at, gates, searchInterval+s.watcher.runtime.BusyNodeDelay())
 		if next, answered = min(next, wait), min(answered, last.gates); last.running || last.hasQuorum {
 			answered = 0
 		}

@@ -65,8 +65,8 @@ func newReporter(rt *Runtime) *reporter {
 	}
 }
 
-// Hurry asks for a report of g before its time.
-func (r *reporter) Hurry(g *admission.Gate, why admission.Urgency) {
+// FlushEarly asks for a report of g before its time.
+func (r *reporter) FlushEarly(g *admission.Gate, why admission.Urgency) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if before := r.due[g]; before&why == 0 {

@@ -97,7 +97,7 @@ func NewRuntime(options Options) *Runtime {
 		Nodes: rt.nodes, Credentials: options.Credentials, Log: rt.log, UserAgent: "brama-go/" + options.Version,
 		Redact: outcome.PublicReason, OnAttempt: rt.noteAttempt,
 	})
-	rt.router, rt.reporter, rt.requester = transport.NewRouter(rt.network, rt.CrowdDelay), newReporter(rt), newRequester(rt)
+	rt.router, rt.reporter, rt.requester = transport.NewRouter(rt.network, rt.BusyNodeDelay), newReporter(rt), newRequester(rt)
 	rt.environment = admission.Environment{
 		Settings: rt.settings, Stalls: &rt.stalls, Cluster: rt, Reporter: rt.reporter, Requester: rt.requester,
 		Timekeeper: rt.timekeeper, RejectionLog: admission.NewRejectionLog(rt.log, rt), Alone: &rt.alone, NewError: options.NewError,
@@ -262,7 +262,7 @@ func (rt *Runtime) RemoveGates(gates []*admission.Gate) {
 // ReportForgotten has the outcomes of a gate reported that no regular report finds.
 func (rt *Runtime) ReportForgotten(g *admission.Gate) {
 	if !rt.settings.Standalone {
-		rt.reporter.Hurry(g, admission.Regular)
+		rt.reporter.FlushEarly(g, admission.Regular)
 	}
 }
 

@@ -96,7 +96,7 @@ func (rt *Runtime) hearModes(message *base.SyncResponse) {
 	for index := range message.Views {
 		sent := &message.Views[index]
 		if g := rt.findGate(sent.Name); g != nil && sent.Error == nil {
-			g.HearMode(sent, cluster)
+			g.OnViewWithoutQuorum(sent, cluster)
 		}
 	}
 }

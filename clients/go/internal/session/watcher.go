@@ -134,7 +134,7 @@ func (w *watcher) follow(ctx context.Context, s *feed) (*feed, *transport.Error)
 		case !message.HasQuorum:
 			rt.hearModes(message)
 			// The node does not send the views of this message again.
-			leaveAt = min(leaveAt, now.Add(noQuorumLimit+rt.CrowdDelay()))
+			leaveAt = min(leaveAt, now.Add(noQuorumLimit+rt.BusyNodeDelay()))
 			if replacing == nil || len(message.Views) > 0 || now >= leaveAt {
 				return nil, transport.NoQuorum(s.Node)
 			}
@@ -188,7 +188,7 @@ func (w *watcher) onCurrent(at transport.Node) {
 func (w *watcher) leave(ctx context.Context, err *transport.Error) {
 	rt, now := w.runtime, base.Now()
 	if w.connected() {
-		w.setOfflineAt(min(now, w.expectedAt).Add(rt.settings.UnreachableAfter + rt.CrowdDelay()))
+		w.setOfflineAt(min(now, w.expectedAt).Add(rt.settings.UnreachableAfter + rt.BusyNodeDelay()))
 	} else if w.route.HasMoved() {
 		return // Another node has answered first.
 	}
@@ -204,7 +204,7 @@ func (w *watcher) leave(ctx context.Context, err *transport.Error) {
 		w.setOfflineAt(now)
 	}
 	wait := base.Jitter(w.spread, 0.5, 2)
-	if w.spread >= crowdedSpread {
+	if w.spread >= busyNodeSpread {
 		rt.reporter.delayUntil(now.Add(wait))
 	}
 	base.Sleep(ctx, wait, nil)

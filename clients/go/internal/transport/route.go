@@ -19,7 +19,7 @@ type Route struct {
 	router   *Router
 	Current  Node
 	failures int
-	// The route of a request begins at the node of the stream. In a crowd it stays there.
+	// The route of a request begins at the node of the stream. In a large fleet it stays there.
 	followsStream bool
 	token         string
 	// Wake ends a pause, and can be nil.
@@ -62,7 +62,7 @@ func (r *Route) Next(ctx context.Context, err *Error) {
 	}
 	r.failures++
 	next, count := router.network.Nodes.after(r.Current)
-	stays := r.followsStream && err.Reason == reasonNoLeader && router.crowdDelay() > 0 && router.streams.Load() > 0
+	stays := r.followsStream && err.Reason == reasonNoLeader && router.busyNodeDelay() > 0 && router.streams.Load() > 0
 	if rounds := r.failures / count; stays || r.failures%count == 0 {
 		base.Sleep(ctx, base.Jitter(min(firstPause<<min(max(rounds-1, 0), 5), longestPause), 0.5, 1), r.Wake)
 	}

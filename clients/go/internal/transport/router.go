@@ -8,18 +8,18 @@ import (
 
 // A Router knows the node at which the routes of a client begin.
 type Router struct {
-	network    *HTTP
-	crowdDelay func() time.Duration
+	network       *HTTP
+	busyNodeDelay func() time.Duration
 	// The number of complete streams, and the node that has begun the last one.
 	streams    atomic.Int32
 	streamNode atomic.Pointer[Node]
 	move       atomic.Pointer[move]
 }
 
-// NewRouter begins at the first node. A router without nodes must make no route. crowdDelay is
+// NewRouter begins at the first node. A router without nodes must make no route. busyNodeDelay is
 // above 0 in a large fleet.
-func NewRouter(network *HTTP, crowdDelay func() time.Duration) *Router {
-	r := &Router{network: network, crowdDelay: crowdDelay}
+func NewRouter(network *HTTP, busyNodeDelay func() time.Duration) *Router {
+	r := &Router{network: network, busyNodeDelay: busyNodeDelay}
 	if len(network.Nodes.entries) > 0 {
 		r.MoveTo(network.Nodes.First())
 	}
