@@ -13,27 +13,29 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-func described(t *testing.T, config Config, settings Settings, err error) outcome.Failure {
+func described(t *testing.T, config Config, settings Settings, err error) *outcome.Failure {
 	config.Standalone, config.Logger, settings.Name = true, silent, "pay"
-	return newClient(t, config).MustCircuit(settings).classifier.Classify(background, err, outcome.EndedCall{}).Failure
+	return new(newClient(t, config).MustCircuit(settings).classifier.Classify(background, err, outcome.EndedCall{}).Failure)
 }
 
 func TestTheProgramChoosesReasonAndClass(t *testing.T) {
 	says := func(text string) func(error) string { return func(error) string { return text } }
 	panics := func(error) string { panic("bang") }
 	ofClient, refused := Config{Classify: says("client"), Reason: says("of the client\nmore")}, &net.OpError{Op: "dial", Err: errBoom}
-	equal(t, described(t, ofClient, Settings{Classify: says("")}, errBoom), outcome.Failure{Reason: "of the client\nmore", Class: "client"})
-	equal(t, described(t, ofClient, Settings{Classify: says("a"), Reason: says("b")}, errBoom), outcome.Failure{Reason: "b", Class: "a"})
+	equal(t, *described(t, ofClient, Settings{Classify: says("")}, errBoom), outcome.Failure{Reason: "of the client\nmore", Class: "client"})
+	equal(t, *described(t, ofClient, Settings{Classify: says("a"), Reason: says("b")}, errBoom), outcome.Failure{Reason: "b", Class: "a"})
 	equal(t, described(t, ofClient, Settings{}, &Failure{Class: "own"}).Class, "own")
-	equal(t, described(t, Config{Classify: panics, Reason: panics, Reasons: ReasonsText}, Settings{}, refused), outcome.Failure{Reason: "dial: boom", Class: "net.OpError"})
+	derived := described(t, Config{Classify: panics, Reason: panics, Reasons: ReasonsText}, Settings{}, refused)
+	derived.Shorten()
+	equal(t, *derived, outcome.Failure{Reason: "dial: boom", Class: "net.OpError"})
 
-	equal(t, described(t, ofClient, Settings{}, &Failure{Err: errBoom, Reason: "stated"}).Reason, "stated")
-	equal(t, described(t, Config{}, Settings{}, fmt.Errorf("secret: %w", refused)).Reason, "net.OpError")
-	equal(t, described(t, Config{}, Settings{}, context.DeadlineExceeded).Reason, "timeout")
-	equal(t, described(t, Config{}, Settings{}, errBoom).Reason, "error")
+	equal(t, described(t, ofClient, Settings{}, &Failure{Err: errBoom, Reason: "stated"}).ReportedReason(), "stated")
+	equal(t, described(t, Config{}, Settings{}, fmt.Errorf("secret: %w", refused)).ReportedReason(), "net.OpError")
+	equal(t, described(t, Config{}, Settings{}, context.DeadlineExceeded).ReportedReason(), "timeout")
+	equal(t, described(t, Config{}, Settings{}, errBoom).ReportedReason(), "error")
 	t.Setenv("BRAMA_REASONS", "text")
-	equal(t, described(t, Config{}, Settings{}, errBoom).Reason, "boom")
-	equal(t, described(t, Config{Reasons: ReasonsType}, Settings{}, errBoom).Reason, "error")
+	equal(t, described(t, Config{}, Settings{}, errBoom).ReportedReason(), "boom")
+	equal(t, described(t, Config{Reasons: ReasonsType}, Settings{}, errBoom).ReportedReason(), "error")
 }
 
 type cycle struct{}
@@ -79,8 +81,8 @@ func TestARuleMatchesByTypeAndByStatus(t *testing.T) {
 		circuit.Do(background, func(context.Context) error { return wrapped })
 		equal(t, status(t, circuit).Totals, Totals{Ignored: 1})
 	}
-	equal(t, described(t, Config{}, Settings{}, wrapped).Reason, "url.Error: HTTP status 404, NoSuchKey")
-	equal(t, described(t, Config{Reasons: ReasonsText}, Settings{}, wrapped).Reason, "brama.NoSuchKey: HTTP 404 Not Found")
+	equal(t, described(t, Config{}, Settings{}, wrapped).ReportedReason(), "url.Error: HTTP status 404, NoSuchKey")
+	equal(t, described(t, Config{Reasons: ReasonsText}, Settings{}, wrapped).ReportedReason(), "brama.NoSuchKey: HTTP 404 Not Found")
 }
 
 type LedgerError struct {
@@ -94,9 +96,9 @@ func (e LedgerError) Unwrap() error { return e.Err }
 func TestAnErrorWithAStatusKeepsItsTextIfTheNetworkHasCausedIt(t *testing.T) {
 	t.Setenv("BRAMA_REASONS", "text")
 	_, refused := net.Dial("tcp", unreachableConfig(t).Endpoints[0])
-	equal(t, described(t, Config{}, Settings{}, LedgerError{500, refused}).Reason, "no ledger: "+refused.Error())
+	equal(t, described(t, Config{}, Settings{}, LedgerError{500, refused}).ReportedReason(), "no ledger: "+refused.Error())
 	for _, err := range []error{LedgerError{500, errBoom}, errors.Join(LedgerError{500, refused}, NoSuchKey{})} {
-		equal(t, described(t, Config{}, Settings{}, err).Reason, "brama.LedgerError: HTTP 500 Internal Server Error")
+		equal(t, described(t, Config{}, Settings{}, err).ReportedReason(), "brama.LedgerError: HTTP 500 Internal Server Error")
 	}
 }
 

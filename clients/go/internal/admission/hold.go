@@ -47,7 +47,7 @@ func (g *Gate) extendRun(i *item, o *outcome.Outcome, sampled bool, now base.Ins
 	switch limit := g.limitOf(rule); {
 	case limit == 0 || r.failures < limit:
 	case b != nil && b.state == base.StateClosed:
-		b.open(outcome.PublicReason(o.Text()), now.Add(v.offline.Open))
+		b.open(outcome.PublicReason(o.ReportedReason()), now.Add(v.offline.Open))
 	case b == nil && g.holdUntil == base.Never && v.modeUntil == 0:
 		// Failures that come this fast are no coincidence, so all of them count as sampled.
 		if now.Since(r.began)/time.Duration(limit) <= g.report.Burst.Duration() {
@@ -57,7 +57,7 @@ func (g *Gate) extendRun(i *item, o *outcome.Outcome, sampled bool, now base.Ins
 		if settings := g.env.Settings; settings.OnUnreachable == base.UnreachableAllow {
 			g.runs = g.runs[:0]
 		} else {
-			g.holdUntil, g.holdReason = now.Add(settings.AcquireTimeout), outcome.PublicReason(o.Text())
+			g.holdUntil, g.holdReason = now.Add(settings.AcquireTimeout), outcome.PublicReason(o.ReportedReason())
 			g.shadow.open(&v.offline, now)
 		}
 	}

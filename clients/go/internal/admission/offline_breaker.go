@@ -139,7 +139,7 @@ func (g *Gate) endLocalProbe(o *outcome.Outcome, isExcused bool, now base.Instan
 		if g.breaker.inherited {
 			until = g.shadow.retryAt(&g.view.offline, now)
 		}
-		g.breaker.open(outcome.PublicReason(o.Text()), until)
+		g.breaker.open(outcome.PublicReason(o.ReportedReason()), until)
 		return
 	}
 	g.breaker.close()

@@ -189,7 +189,7 @@ func (i *item) encode(circuit base.Name, report *base.Reporting, period *item) *
 	}
 	encoded := &base.ReportItem{
 		Name: circuit, CallResults: i.calls.encode(calls), PermitID: i.permit,
-		Reason: i.lastFailure.Text(), RetryAfterMs: i.lastFailure.RetryAfter.Milliseconds(),
+		Reason: i.lastFailure.ReportedReason(), RetryAfterMs: i.lastFailure.RetryAfter.Milliseconds(),
 		Facts: i.facts.Encode(i.results.classes), ClientErrors: i.clientErrors,
 	}
 	if i.generation != noGeneration {
@@ -307,7 +307,7 @@ func (w *outcomes) take(circuit base.Name, report *base.Reporting, generation in
 // takeOld removes the old outcomes, as items with generation 0 whose counts the node accepts.
 func (w *outcomes) takeOld() (items []item) {
 	for old := &w.old; !old.isEmpty() && len(items) < MaxOldItems; {
-		part := item{hasSlow: old.hasSlow, lastFailure: outcome.Failure{Reason: old.lastFailure.Text()}}
+		part := item{hasSlow: old.hasSlow, lastFailure: outcome.Failure{Reason: old.lastFailure.ReportedReason()}}
 		part.calls, part.results = tally{counts: old.calls.takeTotals()}, tally{counts: old.results.takeTotals()}
 		// The counts by class and the facts cover all old failures. They are sent only if one item
 		// has all those failures, or they would exceed the item's own count.

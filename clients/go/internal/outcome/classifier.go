@@ -93,25 +93,23 @@ func (c *Classifier) describe(ctx context.Context, err error, found *findings, r
 	}
 	if c.Settings.HidesTexts {
 		f.Reason = found.typeReason(err, f.Class)
-		f.private, f.frozen = found.textReason(err)
-	} else {
-		f.Reason, f.frozen = found.textReason(err)
 	}
+	f.message = found.message(err)
 	return f
 }
 
-// textReason is the error's text without bodies and values, or else an error that can make it.
-func (f *findings) textReason(err error) (string, *frozenError) {
+// message is the error's message without the bodies of responses and the values of queries.
+func (f *findings) message(err error) errorMessage {
 	switch {
 	case f.hasBody && (f.responseType == "" || f.responseType == statusErrorName):
-		return StatusText(f.response), nil
+		return errorMessage{text: StatusText(f.response)}
 	case f.hasBody:
 		// The errors of many SDKs have the body of the response in their text.
-		return f.responseType + ": " + StatusText(f.response), nil
+		return errorMessage{text: f.responseType + ": " + StatusText(f.response)}
 	case f.frozen != nil:
-		return "", f.frozen
+		return errorMessage{frozen: f.frozen}
 	}
-	return cmp.Or(f.textWithoutValues(err), f.text), nil
+	return errorMessage{text: cmp.Or(f.textWithoutValues(err), f.text)}
 }
 
 // choose is the first text that a function of the program returns, or "".

@@ -102,14 +102,16 @@ func bulk(statuses ...int) error {
 	return &err
 }
 
-func failureOf(c Classifier, err error) Failure {
+func failureOf(c Classifier, err error) *Failure {
 	if c.Settings == nil {
 		c.Settings = &base.Settings{}
 	}
 	return c.Classify(background, err, EndedCall{}).Failure
 }
 
-func reasonText(err error) string { return typeless.Replace(failureOf(Classifier{}, err).Reason) }
+func reasonText(err error) string {
+	return typeless.Replace(failureOf(Classifier{}, err).ReportedReason())
+}
 
 func factsText(err error) string {
 	found := searchFacts(err, "")
@@ -193,10 +195,10 @@ func TestAReasonHasNoValueIfTheFailureHasNoFacts(t *testing.T) {
 	own := Choice{OfClient: func(error) string { return "own" }}
 	calls := 0
 	err := wrapperWithField{value, writeException{value, []writeError{{text: value, Code: 11000}}}, &calls}
-	equal(t, failureOf(Classifier{Class: own}, err).Reason, "outcome.writeError: error 11000")
-	equal(t, failureOf(Classifier{}, errors.Join(err, os.ErrDeadlineExceeded)).Reason, "outcome.writeError: error 11000")
+	equal(t, failureOf(Classifier{Class: own}, err).ReportedReason(), "outcome.writeError: error 11000")
+	equal(t, failureOf(Classifier{}, errors.Join(err, os.ErrDeadlineExceeded)).ReportedReason(), "outcome.writeError: error 11000")
 	equal(t, calls, 0)
-	equal(t, failureOf(Classifier{Reason: own}, err).Reason, "own")
+	equal(t, failureOf(Classifier{Reason: own}, err).ReportedReason(), "own")
 	equal(t, calls, 1)
 }
 

@@ -8,6 +8,9 @@ import (
 	"time"
 )
 
+// This file describes a failed call: its class, by which a policy counts it, and its reason, which
+// people read. See "Reasons" in docs/internals/protocol.md.
+
 const (
 	ClassTimeout = "timeout"
 
@@ -15,27 +18,50 @@ const (
 	maxRetryAfter = 30 * 24 * time.Hour
 )
 
-// A Failure describes a failed call to the fleet. Few reasons are ever sent, so each keeps its
-// secrets and its length until PublicReason. It is a text, because an error can change, and its
-// methods must not run in another goroutine.
+// A Failure is what the client keeps of a failed call. It holds no reference to the call's error,
+// because the program may change that, and its methods must not run in another goroutine.
+//
+// Its texts may still contain secrets. Removing them is expensive and few texts are ever read, so
+// whoever shows or sends one passes it through PublicReason first.
 type Failure struct {
-	Reason, Class string
-	// The text of the error, if Reason lacks it. frozen can make that text later.
-	private    string
-	frozen     *frozenError
-	RetryAfter time.Duration
+	// Reason is what the fleet is told: the program's own words, or by default the error's type.
+	// It is empty if the program has opted to send the error's message instead.
+	Reason string
+	// The error's own message, for the log of this process. It is empty if the program has stated
+	// a reason.
+	message errorMessage
+
+	Class string
 	// TypeClass is the name of a type. It replaces Class if the circuit has a rule for it, and does
 	// not ignore Class.
-	TypeClass string
-	Facts     *Facts // nil if the class says all.
+	TypeClass  string
+	RetryAfter time.Duration
+	Facts      *Facts // nil if the class says all.
 }
 
-// Text is the reason for the fleet, before PublicReason.
-func (f *Failure) Text() string {
-	if f.Reason == "" && f.frozen != nil {
-		return f.frozen.request.Error()
+// ReportedReason is the text that goes to the fleet, before PublicReason has cleaned it.
+func (f *Failure) ReportedReason() string {
+	if f.Reason != "" {
+		return f.Reason
 	}
-	return f.Reason
+	return f.message.String()
+}
+
+// Shorten keeps only the first line of the reported reason, so that long texts can be collected.
+func (f *Failure) Shorten() { f.Reason, f.message = firstLine(f.ReportedReason()), errorMessage{} }
+
+// An errorMessage is the result of an error's Error method. The errors of net/http are expensive to
+// format, so for those it holds a frozen copy in place of the text, and formats that on demand.
+type errorMessage struct {
+	text   string
+	frozen *frozenError
+}
+
+func (m errorMessage) String() string {
+	if m.frozen != nil {
+		return m.frozen.request.Error()
+	}
+	return m.text
 }
 
 // statusClasses has the class of each HTTP status.
@@ -46,8 +72,10 @@ var statusClasses = func() (classes [600]string) {
 	return classes
 }()
 
-// derivedClass also returns the type that the class stands for. That is never a mere wrapper of a
-// timeout or a status: a rule for url.Error is about its other errors.
+// derivedClass is the class of a failure for which the program has chosen none. If that is a
+// timeout or a status, typeClass names the error's type, for which a policy can also have a rule.
+// A mere wrapper never becomes the typeClass, because a rule for url.Error is meant for its other
+// errors.
 func (f *findings) derivedClass(ctx context.Context) (class, typeClass string) {
 	switch deadline, hasDeadline := ctx.Deadline(); {
 	case f.timeout || f.deadline || (hasDeadline && time.Until(deadline) <= 0):
@@ -67,6 +95,3 @@ func (f *findings) derivedClass(ctx context.Context) (class, typeClass string) {
 func StatusText(status int) string {
 	return "HTTP " + strconv.Itoa(status) + " " + http.StatusText(status)
 }
-
-// Shorten replaces the text with its first line, so that a long text can be collected.
-func (f *Failure) Shorten() { f.Reason, f.private, f.frozen = firstLine(f.Text()), "", nil }

@@ -14,9 +14,9 @@ type LastText struct {
 
 // Keep replaces the text with that of f.
 func (l *LastText) Keep(f *Failure) {
-	text := strings.TrimLeft(cmp.Or(f.private, f.Reason), " \t\r\n")
-	// By the further byte, firstLine sees that the last word is incomplete.
-	l.start, l.frozen = append(l.start[:0], text[:min(len(text), maxTextBytes+1)]...), f.frozen
+	text := strings.TrimLeft(cmp.Or(f.message.text, f.Reason), " \t\r\n")
+	// The extra byte lets firstLine see that the last word is incomplete.
+	l.start, l.frozen = append(l.start[:0], text[:min(len(text), maxTextBytes+1)]...), f.message.frozen
 }
 
 // Cleaned is the text without its secrets, or "" before the first failure.

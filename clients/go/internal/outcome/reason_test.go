@@ -15,7 +15,7 @@ import (
 func reasonOf(text string) string {
 	err := errors.New(text)
 	found, rules := inspect(err), Classifier{Settings: &base.Settings{}}
-	return PublicReason(rules.describe(background, err, &found, false).Reason)
+	return PublicReason(new(rules.describe(background, err, &found, false)).ReportedReason())
 }
 
 func TestReasonsFollowTheVectors(t *testing.T) {

@@ -59,7 +59,7 @@ func TestATypeReasonHasWhatTheErrorSaysApartFromItsText(t *testing.T) {
 			{Settings: &base.Settings{HidesTexts: true}, Class: Choice{OfClient: func(error) string { return "own" }}},
 		} {
 			f := failureOf(rules, c.err)
-			if reason := typeless.Replace(PublicReason(f.Text())); reason != c.reason {
+			if reason := typeless.Replace(PublicReason(f.ReportedReason())); reason != c.reason {
 				t.Errorf("%v has the reason %q, expected %q", c.err, reason, c.reason)
 			}
 			if all := fmt.Sprint(f.Class, f.TypeClass, f.Facts); strings.Contains(strings.ToLower(all), "private") {
