@@ -4,7 +4,7 @@ import { isErrored, Readable } from "node:stream";
 
 import { refuseUnknown } from "./base/errors.js";
 import { Circuit } from "./circuit.js";
-import { inspect } from "./outcome/blame.js";
+import { inspect } from "./outcome/error-source.js";
 import { failureOf, hasFailureStatus, type Judgement, judgeResponse } from "./outcome/response.js";
 
 export interface FetchOptions {

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 
 import { RejectedError } from "../src/index.js";
-import { GRPC_CODES } from "../src/outcome/blame.js";
+import { GRPC_CODES } from "../src/outcome/error-source.js";
 import { findFacts } from "../src/outcome/facts.js";
 
 /** JavaScript does not record which error was being handled, so `handling` has no effect. */

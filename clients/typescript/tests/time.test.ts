@@ -9,7 +9,7 @@ import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { promisify } from "node:util";
 
-import { OwnBreaker } from "../src/admission/own-breaker.js";
+import { OwnBreaker } from "../src/admission/shadow-breaker.js";
 import { OfflineRules } from "../src/admission/view.js";
 import { CircuitBreaker, Client } from "../src/index.js";
 import { FakeTime } from "./fake-time.js";

@@ -4,7 +4,7 @@
  */
 
 import type { State } from "../base/errors.js";
-import type { Advice } from "./advice.js";
+import type { Advice } from "./retry-delay.js";
 import { Probes } from "./probes.js";
 import { RateWindow } from "./rate-window.js";
 

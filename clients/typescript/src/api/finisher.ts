@@ -4,7 +4,7 @@ import type { Gate } from "../admission/gate.js";
 import type { Ticket } from "../admission/ticket.js";
 import { attempt, RejectedError } from "../base/errors.js";
 import type { CircuitName, Outcome } from "../base/hooks.js";
-import { type Blame, chainOf, isAbort, isFromBlockingCall } from "../outcome/blame.js";
+import { type Blame, chainOf, isAbort, isFromBlockingCall } from "../outcome/error-source.js";
 import {
   blameCall,
   type Circumstances,

@@ -9,7 +9,7 @@ import { attempt, messageOf, RejectedError } from "../base/errors.js";
 import { checkFailureOptions, checkFunctions, type FailureOptions } from "../base/hooks.js";
 import type { Log } from "../base/log.js";
 import type { Settings } from "../base/settings.js";
-import { blame, type Blame, chainOf, inspect, speaksOfAbort } from "./blame.js";
+import { blame, type Blame, chainOf, inspect, speaksOfAbort } from "./error-source.js";
 import { type ClassLookup, describeError, type Failure } from "./failure.js";
 
 /** `aborted` is a cancellation by an `AbortError`, to which no filter applies. */

@@ -13,7 +13,7 @@ import {
   responseStatus,
   type Thrown,
   typeOf,
-} from "./blame.js";
+} from "./error-source.js";
 import { type Chain, chainsOf } from "./chains.js";
 import { factsIn } from "./facts.js";
 import { cut, NO_TEXT, reasonOf } from "./reason.js";

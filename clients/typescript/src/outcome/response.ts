@@ -4,7 +4,7 @@ import { Readable } from "node:stream";
 
 import { attempt } from "../base/errors.js";
 import { asObject, field, stored } from "../base/fields.js";
-import { isRejectionByProxy, isStatus } from "./blame.js";
+import { isRejectionByProxy, isStatus } from "./error-source.js";
 import type { Stated } from "./classifier.js";
 import { findFacts } from "./facts.js";
 import { header } from "./link.js";
