@@ -56,12 +56,11 @@ func (l *lane) work(replica int) {
 
 // statedWait is the time to retry of a rejection. It is 0 for any other error.
 func statedWait(err error) time.Duration {
-	if rejected := (*brama.RejectedError)(nil); errors.As(err, &rejected) {
+	if rejected, ok := errors.AsType[*brama.RejectedError](err); ok {
 		wait, _ := rejected.RetryAfter()
 		return wait
 	}
-	var rejected sidecarRejection
-	errors.As(err, &rejected)
+	rejected, _ := errors.AsType[sidecarRejection](err)
 	return rejected.retryAfter
 }
 
@@ -75,7 +74,7 @@ func (l *lane) request(replica int, takes float64) (last error) {
 			err := l.fleet[replica].route.call(ctx, takes)
 			if err == nil {
 				calls.good++
-			} else if !errors.As(err, new(sidecarRejection)) {
+			} else if _, isRejected := errors.AsType[sidecarRejection](err); !isRejected {
 				calls.wasted++
 			}
 			return err

@@ -98,8 +98,8 @@ func TestARefusedCircuitIsLoggedAndDecidedLocally(t *testing.T) {
 	config := clusterConfig(t)
 	config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	circuit := newClient(t, config).MustCircuit(Settings{Name: base.RandomID(), Policy: Policy{MaxAttempts: 1, MinReporters: 1000}})
-	var refusal *ClusterError
-	equal(t, errors.As(circuit.Register(background), &refusal), true)
+	refusal, ok := errors.AsType[*ClusterError](circuit.Register(background))
+	equal(t, ok, true)
 	equal(t, refusal.Reason, "INVALID_ARGUMENT")
 	eventually(t, "the warning", func() bool { return strings.Contains(log.String(), "min_reporters") })
 	equal(t, strings.Contains(circuit.client.Health().LastError.Error(), "min_reporters"), true)
@@ -114,8 +114,8 @@ func TestAWrongTokenFailsRequestsButNoCall(t *testing.T) {
 	must(t, circuit.Do(background, succeed))
 	ctx, cancel := context.WithTimeout(background, waitLimit)
 	defer cancel()
-	var refusal *ClusterError
-	equal(t, errors.As(circuit.Register(ctx), &refusal), true)
+	refusal, ok := errors.AsType[*ClusterError](circuit.Register(ctx))
+	equal(t, ok, true)
 	equal(t, refusal.Reason, "UNAUTHENTICATED")
 }
 
@@ -141,9 +141,9 @@ func TestASubscriptionContinuesAfterACursor(t *testing.T) {
 	must(t, err)
 	equal(t, receive(t, events).NewState, StateClosed)
 
-	var refusal *ClusterError
 	_, err = subscribe(Filter{Types: []string{"no such type"}})
-	equal(t, errors.As(err, &refusal), true)
+	_, isRefused := errors.AsType[*ClusterError](err)
+	equal(t, isRefused, true)
 }
 
 func TestASubscriptionCanNameAThousandCircuits(t *testing.T) {

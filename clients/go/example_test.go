@@ -158,8 +158,8 @@ func ExampleRejectedError_RetryAfter() {
 	if err := mail.Open(ctx, "maintenance", time.Hour); err != nil {
 		log.Fatal(err)
 	}
-	var rejection *brama.RejectedError
-	if err := mail.Do(ctx, func(context.Context) error { return nil }); errors.As(err, &rejection) {
+	err := mail.Do(ctx, func(context.Context) error { return nil })
+	if rejection, ok := errors.AsType[*brama.RejectedError](err); ok {
 		wait, ends := rejection.RetryAfter()
 		fmt.Println(rejection.Cause, wait.Round(time.Hour), ends)
 	}

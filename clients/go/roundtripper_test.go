@@ -285,8 +285,8 @@ func TestRetryAfterOpensTheCircuitOfAHost(t *testing.T) {
 
 	body := &closeRecorder{Reader: strings.NewReader("order")}
 	_, err := (&http.Client{Transport: transport}).Post(url+"/200", "text/plain", body)
-	var rejected *RejectedError
-	equal(t, errors.As(err, &rejected) && body.closed, true)
+	rejected, ok := errors.AsType[*RejectedError](err)
+	equal(t, ok && body.closed, true)
 	wait, _ := rejected.RetryAfter()
 	equal(t, wait > 5*time.Minute, true)
 	equal(t, rejected.Reason, "HTTP 429 Too Many Requests")

@@ -146,8 +146,9 @@ func TestJobsThatReturnOnTimeOutlastTheProbe(t *testing.T) {
 		for range 20 {
 			jobs.Go(func() {
 				for attempt := range 6 {
-					var rejected *brama.RejectedError
-					if _, err := brama.Execute(t.Context(), circuit, round{}.work); !errors.As(err, &rejected) {
+					_, err := brama.Execute(t.Context(), circuit, round{}.work)
+					rejected, ok := errors.AsType[*brama.RejectedError](err)
+					if !ok {
 						return
 					}
 					wait, _ := rejected.RetryAfter()

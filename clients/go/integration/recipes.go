@@ -22,8 +22,8 @@ import (
 // These are the recipes of the README.
 
 func unavailable(w http.ResponseWriter, request *http.Request, err error) bool {
-	var rejected *brama.RejectedError
-	if !errors.As(err, &rejected) {
+	rejected, ok := errors.AsType[*brama.RejectedError](err)
+	if !ok {
 		return false
 	}
 	trace.SpanFromContext(request.Context()).SetAttributes(

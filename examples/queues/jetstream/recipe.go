@@ -74,8 +74,8 @@ func tryCall(ctx context.Context, msg jetstream.Msg, again bool, circuit *brama.
 					call.Done(err)
 				}
 			}
-			var rejected *brama.RejectedError
-			if !errors.As(err, &rejected) {
+			rejected, ok := errors.AsType[*brama.RejectedError](err)
+			if !ok {
 				called, failure = true, err
 				return
 			}

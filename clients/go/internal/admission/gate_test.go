@@ -95,8 +95,8 @@ func admitted(t *testing.T, g *Gate) *Ticket {
 
 func refused(t *testing.T, ctx context.Context, g *Gate) Rejection {
 	t.Helper()
-	var found *refusal
-	equal(t, errors.As(g.Admit(ctx, &Ticket{}, 0), &found), true)
+	found, ok := errors.AsType[*refusal](g.Admit(ctx, &Ticket{}, 0))
+	equal(t, ok, true)
 	return found.Rejection
 }
 

@@ -8,8 +8,9 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// This file asks the cluster for permits, and hands them to calls. See "Probes" in
-// docs/internals/mechanisms.md.
+// While a circuit is half-open, the cluster hands out permits so that only a few calls of the whole
+// fleet probe the dependency. This file asks for those permits, and passes them to calls. See
+// "Probes" in docs/internals/mechanisms.md.
 
 const (
 	// The shortest pause after a request that has brought no permit.

@@ -7,7 +7,8 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// This file says when the process should try its next call. See "Readiness" in
+// This file tells a consumer of a queue how long to pause before it fetches its next job, so that
+// it does not take jobs whose calls would be rejected. See "Readiness" in
 // docs/internals/mechanisms.md.
 
 const (

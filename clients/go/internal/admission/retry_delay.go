@@ -8,7 +8,7 @@ import (
 
 // This file computes how long a rejected caller should wait when the client does not know when the
 // circuit will admit calls again. The delays grow and are spread out, so that the callers neither
-// poll in a tight loop nor all return at once. See "Advice" and "Shedding" in
+// poll in a tight loop nor all return at once. See "Retry delay" and "Shedding" in
 // docs/internals/mechanisms.md.
 
 const (

@@ -10,7 +10,7 @@ import (
 // This file spaces the probes of an offline breaker that has inherited its open state, for example
 // from the cluster. Waiting a whole open period after each failed probe could keep this process
 // blocked for longer than an ordinary local breaker would. So a shadow breaker, which never decides
-// a call, tracks when such a breaker would probe. See "Own breaker" in
+// a call, tracks when such a breaker would probe. See "Shadow breaker" in
 // docs/internals/mechanisms.md.
 
 // The pause after a failed probe, while this process has had too few failures to open a breaker.

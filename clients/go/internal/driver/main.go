@@ -301,8 +301,8 @@ func (d *driver) begin(ctx context.Context, circuit *brama.Circuit, id string) (
 	case err = <-ended:
 	}
 	cancel()
-	var rejection *brama.RejectedError
-	if !errors.As(err, &rejection) {
+	rejection, ok := errors.AsType[*brama.RejectedError](err)
+	if !ok {
 		return nil, err
 	}
 	result := answer{"admitted": false, "reason": rejection.Reason, "retry_after_ms": nil}

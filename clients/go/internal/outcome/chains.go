@@ -13,6 +13,9 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
+// This file flattens an error into chains, one for each path from the returned error to an
+// innermost one. The facts of a failure are read from these chains.
+
 // The errors and their parts that one search reads. A tree of errors can have a cycle.
 const maxSearched = 1024
 

@@ -7,6 +7,9 @@ import (
 	"strings"
 )
 
+// This file recognizes the errors of database drivers and caches that the general search for facts
+// cannot read.
+
 const (
 	capitals       = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
 	sqlstateLength = 5

@@ -106,7 +106,7 @@ func failureOf(c Classifier, err error) *Failure {
 	if c.Settings == nil {
 		c.Settings = &base.Settings{}
 	}
-	return c.Classify(background, err, EndedCall{}).Failure
+	return new(c.Classify(background, err, EndedCall{}).Failure)
 }
 
 func reasonText(err error) string {

@@ -9,6 +9,10 @@ import (
 	"sync"
 )
 
+// This file finds out by reflection which fields and methods of an error's type can hold facts,
+// such as a status or a code. That works for any SDK without importing it, and is cached for each
+// type. facts_values.go reads the values.
+
 // A role says which fact a field, a method or a key can have. The members of a value are read in
 // this order, so the most specific code comes first.
 type role int

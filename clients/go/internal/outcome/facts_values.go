@@ -15,6 +15,9 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
+// This file reads the facts of a single error, from the fields and methods that facts_shapes.go has
+// found for its type.
+
 const (
 	maxPartDepth = 4
 	// A larger body is not parsed, and a larger map is not read.

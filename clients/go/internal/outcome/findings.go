@@ -20,6 +20,9 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
+// This file inspects the error of a call in one pass, to find what decides its outcome and class: a
+// timeout, a cancellation, a status, or a mistake of the caller.
+
 const (
 	// A tree of errors can have a cycle.
 	maxInspected = 1000

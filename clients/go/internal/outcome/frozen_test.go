@@ -24,8 +24,9 @@ func TestAFrozenErrorSaysWhatTheErrorSaid(t *testing.T) {
 		expected := findings{text: err.Error()}
 		expected.visit(err)
 		found := inspect(err)
-		if err.URL = "changed"; errors.As(inner, new(*net.OpError)) {
-			inner.(*net.OpError).Op = "changed"
+		err.URL = "changed"
+		if network, ok := errors.AsType[*net.OpError](inner); ok {
+			network.Op = "changed"
 		}
 		found.text, found.frozen, found.inspected = found.frozen.request.Error(), nil, expected.inspected
 		equal(t, found, expected)

@@ -10,7 +10,8 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// This file follows "Reasons" in docs/internals/protocol.md.
+// This file removes secrets from an error's text and shortens it, because the whole fleet can read
+// the reason of a failure. See "Reasons" in docs/internals/protocol.md.
 
 const (
 	maxReasonBytes = 1024

@@ -6,8 +6,10 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// This file throttles the calls of this process while all are cancelled after the same wait. See
-// "Cancelled calls" in docs/internals/mechanisms.md.
+// This file detects a hanging dependency from cancellations alone. A cancelled call is not a
+// failure, but if all calls are cancelled after the same wait, that wait is probably the callers'
+// timeout. The throttle then admits only occasional calls until one gets an answer. See "Cancelled
+// calls" in docs/internals/mechanisms.md.
 
 const (
 	// A call that is cancelled within this time has not waited for an answer.

@@ -14,7 +14,8 @@ import (
 	"syscall"
 )
 
-// This file makes the default reason of an error, which has no word of its text. See "Reasons" in
+// This file builds the default reason of a failure from the error's type and codes. It leaves out
+// the error's message, which could contain private data. See "Reasons" in
 // docs/internals/protocol.md.
 
 const (

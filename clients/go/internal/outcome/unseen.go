@@ -10,6 +10,9 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
+// This file warns when guarded work returns a stream or a query that has not run yet. The real work
+// then happens after the call has ended, so the circuit would never see its failures.
+
 const (
 	maxUnseenWarnings = 64
 	// The kinds that a stream, a query or a response can have, as bits.

@@ -10,6 +10,9 @@ import (
 	"brama.example/brama.git/clients/go/internal/transport"
 )
 
+// This file answers what the client currently knows about the cluster: whether it is reachable,
+// whether it has a quorum, and how busy its nodes are.
+
 // From this spread_ms on, "Fleets of thousands" in docs/internals/protocol.md applies.
 const busyNodeSpread = 100 * time.Millisecond
 

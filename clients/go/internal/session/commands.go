@@ -10,6 +10,9 @@ import (
 	"brama.example/brama.git/clients/go/internal/transport"
 )
 
+// This file sends the requests that the program makes itself, such as opening a circuit or reading
+// its status, and retries them on other nodes.
+
 // retry repeats attempt on the nodes until it succeeds, fails for good, or ctx ends. ctx comes
 // from Limit.
 func (rt *Runtime) retry(ctx context.Context, repeatable bool, attempt func(transport.Node) *transport.Error) error {

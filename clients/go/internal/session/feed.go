@@ -10,6 +10,8 @@ import (
 	"brama.example/brama.git/clients/go/internal/transport"
 )
 
+// This file opens the streams on which a watcher receives the views of its circuits.
+
 // A new stream names all circuits again. So a stream lasts at least this long for each one.
 const lifePerCircuit = 2 * time.Millisecond
 
@@ -50,7 +52,7 @@ func (w *watcher) open(ctx context.Context, at transport.Node) (s *feed, err *tr
 		return nil, err
 	}
 	if s.first, err = s.read(base.Now().Add(timeout)); err == nil && !s.first.HasQuorum {
-		rt.hearModes(s.first)
+		rt.rememberModes(s.first)
 		err = transport.NoQuorum(at)
 	}
 	if err != nil {

@@ -32,7 +32,7 @@ func (rt *Runtime) sync(ctx context.Context, node transport.Node, message base.S
 	if response.HasQuorum {
 		rt.takeNotes(message.Circuits, response.PolicyNotes)
 		rt.apply(node, &response, false)
-	} else if rt.hearModes(&response); len(message.Items) == 0 && len(message.Acquire) == 0 {
+	} else if rt.rememberModes(&response); len(message.Items) == 0 && len(message.Acquire) == 0 {
 		return nil, transport.NoQuorum(node)
 	}
 	return &response, nil
@@ -84,8 +84,8 @@ func (rt *Runtime) apply(from transport.Node, message *base.SyncResponse, fromSt
 	return cluster
 }
 
-// hearModes passes the views of a message without a quorum to their gates.
-func (rt *Runtime) hearModes(message *base.SyncResponse) {
+// rememberModes passes the views of a message without a quorum to their gates.
+func (rt *Runtime) rememberModes(message *base.SyncResponse) {
 	rt.applying.Lock()
 	defer rt.applying.Unlock()
 	cluster := message.Header.ClusterID

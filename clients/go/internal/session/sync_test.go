@@ -41,7 +41,7 @@ func TestTheModeOfTheHighestRevisionOfOneClusterHolds(t *testing.T) {
 		if step.hasQuorum {
 			rt.apply(transport.Node{}, &message, false)
 		} else {
-			rt.hearModes(&message)
+			rt.rememberModes(&message)
 		}
 		time.Sleep(2 * time.Millisecond)
 		if err := g.Admit(background, &admission.Ticket{}, 0); (err == nil) != step.admits {

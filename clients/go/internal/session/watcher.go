@@ -132,7 +132,7 @@ func (w *watcher) follow(ctx context.Context, s *feed) (*feed, *transport.Error)
 			rt.noteAttempt(ctx, s.Node, now, err)
 			return nil, err
 		case !message.HasQuorum:
-			rt.hearModes(message)
+			rt.rememberModes(message)
 			// The node does not send the views of this message again.
 			leaveAt = min(leaveAt, now.Add(noQuorumLimit+rt.BusyNodeDelay()))
 			if replacing == nil || len(message.Views) > 0 || now >= leaveAt {
