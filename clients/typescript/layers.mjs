@@ -1,4 +1,4 @@
-// The rooms of src/, and the rules of ESLint that keep each import from running upward.
+// The layers of src/, and the ESLint rules that let a layer import only those below it.
 
 /** The modules and globals that open sockets. */
 const NETWORK = ["dgram", "dns", "http", "http2", "https", "net", "tls"];
@@ -6,37 +6,37 @@ const NETWORK_GLOBALS = ["fetch", "WebSocket", "EventSource"];
 /** The modules that start threads or processes. */
 const THREADS = ["child_process", "cluster", "worker_threads"];
 
-/** The rooms from the lowest, each with the rooms that it may import. */
-const ROOMS = {
+/** The layers from the lowest, each with the layers that it may import. */
+const LAYERS = {
   // Clock, stalls, log, settings and the messages of the protocol. It knows no circuit.
-  // The public errors, options and policy are here, because all rooms need them.
+  // The public errors, options and policy are here, because all layers need them.
   base: [],
   // Turns an error or a result into outcome, class, reason and facts. It knows no circuit.
   outcome: ["base"],
   // Decides about the calls of one circuit, and counts them.
   admission: ["base", "outcome"],
-  // Connections, TLS and the choice of a node. It knows no circuit. Only this room has sockets.
+  // Connections, TLS and the choice of a node. It knows no circuit. Only this layer has sockets.
   transport: ["base"],
   // Watches views, sends reports, registers and asks for permits. It does not know how a program
   // guards its work.
   session: ["base", "outcome", "admission", "transport"],
-  // The private parts of the public API. The public files in src/ itself may import each room.
+  // The private parts of the public API. The public files in src/ itself may import each layer.
   api: ["base", "outcome", "admission", "transport", "session"],
 };
 
-/** @param {string} room @param {string[]} lower */
-function rulesOf(room, lower) {
+/** @param {string} layer @param {string[]} lower */
+function rulesOf(layer, lower) {
   const folders = ["\\.", ...lower.map((name) => `\\.\\./${name}`)];
-  const modules = room === "transport" ? THREADS : [...NETWORK, ...THREADS];
+  const modules = layer === "transport" ? THREADS : [...NETWORK, ...THREADS];
   // These patterns also apply to `import type` and to `export .. from`.
   const patterns = [
     {
       regex: `^(?!node:|(${folders.join("|")})/[\\w-]+\\.js$)`,
-      message: `The room ${room} may import only ${[room, ...lower].join(", ")}. See layers.mjs.`,
+      message: `The layer ${layer} may import only ${[layer, ...lower].join(", ")}. See layers.mjs.`,
     },
     {
       regex: `^node:(${modules.join("|")})(/|$)`,
-      message: "Only transport opens sockets, and no room starts threads.",
+      message: "Only transport opens sockets, and no layer starts threads.",
     },
   ];
   return {
@@ -49,7 +49,7 @@ function rulesOf(room, lower) {
   };
 }
 
-export const layers = Object.entries(ROOMS).map(([room, lower]) => ({
-  files: [`src/${room}/**`],
-  rules: rulesOf(room, lower),
+export const layers = Object.entries(LAYERS).map(([layer, lower]) => ({
+  files: [`src/${layer}/**`],
+  rules: rulesOf(layer, lower),
 }));

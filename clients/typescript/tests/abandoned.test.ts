@@ -1,4 +1,6 @@
-/** A cancelled call is no failure. Calls that all are cancelled after the same wait are throttled. */
+/**
+ * A cancelled call is no failure. Calls that all are cancelled after the same wait are throttled.
+ */
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
@@ -14,13 +16,13 @@ const logger = { debug: String, info: String, warn: String };
 
 test("only calls that are all cancelled after the same wait are throttled", async (t) => {
   const time = new FakeTime(t);
-  const after = (patience: number): AbortSignal => {
+  const after = (callerTimeout: number): AbortSignal => {
     const controller = new AbortController();
-    setTimeout(() => controller.abort(new Error("the user has timed out")), patience);
+    setTimeout(() => controller.abort(new Error("the user has timed out")), callerTimeout);
     return controller.signal;
   };
-  const leave = (circuit: Circuit, patience: number, takes = HANG): Promise<unknown> =>
-    circuit.callWithSignal((signal) => time.sleep(takes, signal), { signal: after(patience) });
+  const leave = (circuit: Circuit, callerTimeout: number, takes = HANG): Promise<unknown> =>
+    circuit.callWithSignal((signal) => time.sleep(takes, signal), { signal: after(callerTimeout) });
   const leaveStream = async (circuit: Circuit): Promise<void> => {
     const stream = await circuit.callWithSignal(
       async function* (signal) {

@@ -22,7 +22,7 @@ import {
   type Policy,
   RejectedError,
 } from "../src/index.js";
-import { block, Cluster, HOST, listen, PATIENT, Program, reservePort, until } from "./support.js";
+import { block, Cluster, HOST, listen, LONG_TIMEOUTS, Program, reservePort, until } from "./support.js";
 
 let cluster: Cluster;
 before(async () => {
@@ -213,7 +213,7 @@ describe("with a cluster", { concurrency: 3 }, () => {
     const proxy = await listen(createServer((socket) => [requests++, socket.destroy()]));
     const program = new Program(
       `await import(${JSON.stringify(require.resolve("global-agent/bootstrap"))});
-       const client = new brama.Client(${JSON.stringify(PATIENT)});
+       const client = new brama.Client(${JSON.stringify(LONG_TIMEOUTS)});
        await client.circuit("proxied").call(String);
        console.log(await client.close());`,
       { ...cluster.environment, GLOBAL_AGENT_HTTP_PROXY: `http://${proxy}` },
@@ -241,7 +241,7 @@ describe("with a cluster", { concurrency: 3 }, () => {
   test("an exit says what it gives up", async () => {
     const program = new Program(
       `const logger = { debug() {}, info() {}, warn: console.log };
-       await new brama.Client({ ...${JSON.stringify(PATIENT)}, logger }).circuit("exits").call(String);
+       await new brama.Client({ ...${JSON.stringify(LONG_TIMEOUTS)}, logger }).circuit("exits").call(String);
        process.exit();`,
       cluster.environment,
     );
@@ -292,7 +292,7 @@ describe("with a cluster", { concurrency: 3 }, () => {
   test("a stopped process opens nothing with its old failures, and learns the state", async () => {
     const program = new Program(
       `import { readSync, writeSync } from "node:fs";
-       const client = new brama.Client(${JSON.stringify(PATIENT)});
+       const client = new brama.Client(${JSON.stringify(LONG_TIMEOUTS)});
        const options = { client, name: "stopped", timeout: 100, classify: () => "reset", policy: { maxAttempts: 2, window: 600000 } };
        const hanging = new brama.CircuitBreaker(() => new Promise(String), options).fallback(String);
        const other = client.circuit("opened");
@@ -320,7 +320,7 @@ describe("with a cluster", { concurrency: 3 }, () => {
 
 test("while the node hangs, waits leave the callers their time", async (t) => {
   const endpoints = await listen(createServer());
-  const client = new Client({ endpoints, logger, ...PATIENT });
+  const client = new Client({ endpoints, logger, ...LONG_TIMEOUTS });
   t.after(() => client.close(0));
   const circuit = client.circuit("pay");
   const { signal } = new AbortController();
@@ -328,7 +328,7 @@ test("while the node hangs, waits leave the callers their time", async (t) => {
   const calls = Array.from({ length: 20 }, () => circuit.call(() => 1, { signal }));
   assert.equal(getEventListeners(signal, "abort").length, 1);
   await Promise.all([...calls, circuit.call(() => 1, { timeout: 1000 })]);
-  assert(performance.now() - began < PATIENT.acquireTimeout / 2);
+  assert(performance.now() - began < LONG_TIMEOUTS.acquireTimeout / 2);
   assert.equal(getEventListeners(signal, "abort").length, 0);
 });
 
@@ -350,18 +350,18 @@ test("actions that block for seconds and fail open their circuit", async (t) => 
   assert.equal((await circuit.status()).state, "open");
 });
 
-test("a client spares a crowded node", async (t) => {
-  const crowded = await Cluster.start();
+test("a client spares a busy node", async (t) => {
+  const busy = await Cluster.start();
   const body = (instance: number): object => ({
     client: { instance: `${instance}` },
     circuits: [{ name: { identifier: "other" } }],
     heartbeat_ms: 10_000,
   });
   for (let number = 0; number < 110; number++) {
-    const stream = await crowded.send("/v1/client/watch", body(number));
+    const stream = await busy.send("/v1/client/watch", body(number));
     t.after(() => stream.destroy());
   }
-  const client = new Client(crowded.options);
+  const client = new Client(busy.options);
   const circuit = client.circuit("pay");
   await circuit.open();
   await until(() => client.runtime.context.attemptTimeout >= 2200);

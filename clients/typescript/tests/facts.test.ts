@@ -185,7 +185,7 @@ test("the facts of large groups fit into a request", async () => {
   assert(JSON.stringify(items).length < 250_000);
 });
 
-test("a group that the search cannot finish is no wrong request", () => {
+test("a group that the search cannot finish does not count as a client error", () => {
   const group = (length: number): Error =>
     new AggregateError(Array.from({ length }, () => error({ status: 404 })));
   assert.deepEqual(factsOf(group(100)), { status: 404 });

@@ -40,7 +40,7 @@ async function waits(circuit: Circuit): Promise<boolean> {
   return !(end instanceof RejectedError);
 }
 
-test("only a cancellation within 250 ms blames a rejection", async (t) => {
+test("a rejection is the cause only of a cancellation within 250 ms", async (t) => {
   const circuit = await halfOpen(t);
   await round(circuit, 251);
   assert(!(await waits(circuit)));
@@ -62,7 +62,7 @@ test("a probe is cancelled when its signal aborts, unless that is a timeout", as
   }
 });
 
-test("a rejection is blamed only if its fallback fails", async (t) => {
+test("a rejection causes a cancellation only if its fallback fails", async (t) => {
   const circuit = await halfOpen(t);
   const breaker = new CircuitBreaker(String, { client: circuit.client, name: circuit.name });
   await round(circuit, 0, () => breaker.fallback(() => "cached").fire());
@@ -94,7 +94,7 @@ test("late rounds make siblings wait for one probe, and a failed probe resets th
   assert(!(await waits(circuit)));
 });
 
-test("a probe that has waited as a sibling blames nothing", async (t) => {
+test("the cancellation of a probe that has waited as a sibling proves nothing", async (t) => {
   const circuit = await halfOpen(t);
   for (let count = 0; count < 3; count++) await round(circuit, 700);
   const [trial, sibling] = [await circuit.acquire(), circuit.acquire()];
@@ -128,23 +128,23 @@ test("parallel probes are one round, and a success keeps siblings waiting in its
   assert(!probes.detains(0));
 });
 
-test("the advice grows beside a probe, and begins again after an opening or silence", async (t) => {
+test("the retry delay grows beside a probe, and begins again after an opening or silence", async (t) => {
   const circuit = await halfOpen(t);
   t.mock.method(Math, "random", () => 0);
-  const advice = async (): Promise<number> => {
+  const retryDelay = async (): Promise<number> => {
     const error = await circuit.call(String).catch((thrown: unknown) => thrown);
     assert(error instanceof RejectedError && error.retryAfter !== undefined);
     time += error.retryAfter;
     return error.retryAfter;
   };
   await circuit.acquire();
-  for (const expected of [500, 1500, 4500, 13_500, 20_000]) assert.equal(await advice(), expected);
+  for (const expected of [500, 1500, 4500, 13_500, 20_000]) assert.equal(await retryDelay(), expected);
   await circuit.open({ expiry: 30 });
-  assert.equal(await advice(), 30);
+  assert.equal(await retryDelay(), 30);
   const probe = await circuit.acquire();
-  assert.equal(await advice(), 500);
+  assert.equal(await retryDelay(), 500);
   time += 1001;
-  assert.equal(await advice(), 500);
+  assert.equal(await retryDelay(), 500);
   probe.succeed();
   await circuit.call(String);
 });

@@ -8,7 +8,7 @@ import { before, test, type TestContext } from "node:test";
 import { readyIn } from "../src/admission/readiness.js";
 import { type Circuit, Client, ConfigError, isolate, RejectedError } from "../src/index.js";
 import { FakeTime } from "./fake-time.js";
-import { Cluster, PATIENCE, Program } from "./support.js";
+import { Cluster, TEST_TIMEOUT, Program } from "./support.js";
 
 const logger = { debug: String, info: String, warn: String };
 
@@ -46,7 +46,7 @@ test("a rejection by an open breaker does not delay its probe", async (t) => {
   assert.equal(circuit.readyIn(), 0);
 });
 
-test("the backoff beside a probe is the advice, up to 5 s, and ends with the probe", async (t) => {
+test("the backoff beside a probe is the retry delay, up to 5 s, and ends with the probe", async (t) => {
   const [time, circuit] = alone(t);
   t.mock.method(Math, "random", () => 0);
   await circuit.open({ expiry: 0 });
@@ -120,7 +120,7 @@ test("without a stream, an open circuit is ready for the call that reads the nex
   await assert.rejects(circuit.call(String), RejectedError);
   assert(readyIn(circuit.gate, askedAt) >= 5000 && circuit.readyIn() <= 5000);
   await cluster.request(`/v1/circuits/${circuit.name}/close`, {});
-  assert(await circuit.waitReady({ timeout: PATIENCE }));
+  assert(await circuit.waitReady({ timeout: TEST_TIMEOUT }));
   assert.equal(await circuit.call(() => "paid"), "paid");
 });
 

@@ -20,9 +20,9 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { ClientOptions } from "../src/index.js";
 
 export const HOST = "127.0.0.1";
-export const PATIENCE = 40_000;
+export const TEST_TIMEOUT = 40_000;
 /** With these settings, a busy machine does not make a client decide offline. */
-export const PATIENT = { timeout: PATIENCE, acquireTimeout: PATIENCE, unreachableAfter: 2 * PATIENCE };
+export const LONG_TIMEOUTS = { timeout: TEST_TIMEOUT, acquireTimeout: TEST_TIMEOUT, unreachableAfter: 2 * TEST_TIMEOUT };
 
 /** `check released-readme` names the folder of the last release. */
 export function readme(): string {
@@ -40,7 +40,7 @@ after(async () => {
 });
 
 export async function until(condition: () => boolean | Promise<boolean>): Promise<void> {
-  const deadline = performance.now() + PATIENCE;
+  const deadline = performance.now() + TEST_TIMEOUT;
   while (!(await condition())) {
     assert(performance.now() < deadline, `still false: ${condition.toString()}`);
     await sleep(20);
@@ -104,7 +104,7 @@ export class Cluster {
     private readonly tokenFile: string,
   ) {
     const endpoints = `${HOST}:${port}`;
-    this.options = { endpoints, ca, tokenFile, ...PATIENT };
+    this.options = { endpoints, ca, tokenFile, ...LONG_TIMEOUTS };
     this.environment = { BRAMA_ENDPOINTS: endpoints, BRAMA_CA: ca, BRAMA_TOKEN_FILE: tokenFile };
   }
 
@@ -153,7 +153,7 @@ export class Program {
     this.process = spawn(process.execPath, ["--input-type=module", "--eval", `${header}\n${source}`], {
       env: { ...process.env, ...environment },
       stdio: ["pipe", "pipe", "inherit"],
-      timeout: 2 * PATIENCE,
+      timeout: 2 * TEST_TIMEOUT,
       killSignal: "SIGKILL",
     });
     cleanups.push(() => this.process.kill("SIGKILL"));

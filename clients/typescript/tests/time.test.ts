@@ -9,11 +9,11 @@ import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { promisify } from "node:util";
 
-import { OwnBreaker } from "../src/admission/shadow-breaker.js";
+import { ShadowBreaker } from "../src/admission/shadow-breaker.js";
 import { OfflineRules } from "../src/admission/view.js";
 import { CircuitBreaker, Client } from "../src/index.js";
 import { FakeTime } from "./fake-time.js";
-import { block, listen, PATIENCE, temporaryFolder } from "./support.js";
+import { block, listen, TEST_TIMEOUT, temporaryFolder } from "./support.js";
 
 test("timeouts are ignored if other code has blocked the event loop", async () => {
   const client = new Client({ standalone: true });
@@ -58,14 +58,14 @@ test("the time for which an action itself blocks is no stall", async (t) => {
 test("after an inherited opening, probes follow a breaker of the process", () => {
   // The circuit opens at 0 s, and the offline breaker is ready for a probe at 55 s.
   const probes = (rules: OfflineRules, gap: number, held: boolean): number[] => {
-    const own = new OwnBreaker();
+    const shadow = new ShadowBreaker();
     const made: number[] = [];
-    if (held) own.open(rules, 0);
+    if (held) shadow.open(rules, 0);
     for (let now = 0, retryAt = 55_000; now < 200_000; now += gap) {
-      own.add(1, now >= retryAt, rules, now);
+      shadow.add(1, now >= retryAt, rules, now);
       if (now < retryAt) continue;
       made.push(now / 1000);
-      retryAt = own.retryAt(rules, now);
+      retryAt = shadow.retryAt(rules, now);
     }
     return made;
   };
@@ -120,7 +120,7 @@ test("Jest can switch between real and fake timers, also in jsdom", async () => 
     rootDir: folder,
     cacheDirectory: join(folder, "cache"),
     transform: {},
-    testTimeout: PATIENCE,
+    testTimeout: TEST_TIMEOUT,
   };
   const jest = [
     require.resolve("jest/bin/jest"),

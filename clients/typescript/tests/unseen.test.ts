@@ -80,7 +80,7 @@ test("a query is ignored with one warning, but its third probe closes the circui
   }
 });
 
-test("without a cluster, wrong requests count only as stated failures", async () => {
+test("without a cluster, client errors count only as stated failures", async () => {
   const opens = async (policy: Policy, fields: object): Promise<boolean> => {
     const circuit = alone(policy);
     for (let count = 0; count < 10; count++)

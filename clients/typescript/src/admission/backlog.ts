@@ -1,6 +1,7 @@
 /**
- * Gives each call that an adaptive circuit rejects its own time to retry, in milliseconds. See
- * "Shedding" in docs/internals/mechanisms.md.
+ * Spreads out the retries of the calls that an adaptive circuit sheds. Each rejected call gets the
+ * next free slot in an imaginary queue as its retry delay, so that the callers do not all return at
+ * once. Times are in milliseconds. See "Shedding" in docs/internals/mechanisms.md.
  */
 
 import { between } from "../base/time.js";

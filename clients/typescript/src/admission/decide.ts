@@ -89,14 +89,14 @@ function decide(gate: Gate, now: number, caller: Caller): Decision | number {
   // 1. A call inside a probe, or inside an overdue sibling of one, is admitted.
   if (outer?.isOfProbe) return start(gate, new Ticket(0, "", now), outer);
 
-  // 2. Without a current view, the call waits for one. If none comes, a heard mode applies.
+  // 2. Without a current view, the call waits for one. If none comes, a last known mode applies.
   const waitUntil = endOfWait(gate, caller, VIEW_PART);
   const viewAt = awaitView(gate, now, caller, waitUntil);
   if (now < viewAt) return viewAt;
   const slotOwner = outer?.sharesSlot(view, state.cluster) ? outer : undefined;
-  // `offlineBreaker` can put a heard mode into force, so it must run first.
+  // `offlineBreaker` can put a last known mode into force, so it must run first.
   const breaker = state.offlineBreaker(now);
-  const forcing = state.heard.forcing(now);
+  const forcing = state.lastKnownMode.forcing(now);
   if (forcing?.admit === "none")
     return reject(gate, now, forcing.state, forcing.reason, forcing.retryAt - now, "forced");
   if (forcing) return start(gate, new Ticket(view.generation, state.cluster, now), slotOwner);
@@ -113,7 +113,7 @@ function decide(gate: Gate, now: number, caller: Caller): Decision | number {
   // 5. The circuit is open: the view admits no call.
   if (view.admit === "none") {
     // The open period can be over before the half-open view arrives.
-    const retryAfter = now < view.retryAt ? view.retryAt - now : state.advice.next(now);
+    const retryAfter = now < view.retryAt ? view.retryAt - now : state.retryDelay.next(now);
     return reject(gate, now, view.state, view.reason, retryAfter, view.modeUntil ? "forced" : undefined);
   }
 
@@ -185,24 +185,24 @@ function endOfWait(gate: Gate, { since, deadline }: Caller, part: number): numbe
 
 /**
  * Returns until when the call waits for a view, at most until about `limit`. If the wait ends
- * without one, a heard mode takes effect.
+ * without one, a last known mode takes effect.
  */
 function awaitView(gate: Gate, now: number, caller: Caller, limit: number): number {
   const { state, registration } = gate;
-  const { view, heard, search } = state;
+  const { view, lastKnownMode, search } = state;
   const freshAt = state.feed?.need(now) ?? 0;
   if (!view.missing && !freshAt) return 0;
   // An offline or forced circuit waits only for a node that has yet to tell its mode.
   if (state.isOffline(now)) {
     if (!view.missing || !search?.expectsMode()) return 0;
-  } else if (heard.forcing(now) && !search?.expectsMode()) return 0;
+  } else if (lastKnownMode.forcing(now) && !search?.expectsMode()) return 0;
   if (view.missing) registration.onCall(now);
   // A new client needs time before its first request, for example to load code. That time is added
   // to the wait, but can at most double it.
   const start = Math.max(Math.min(gate.context.startedAt, limit) - caller.since, 0);
   const until = Math.min(limit + start, view.missing ? registration.awaitUntil : freshAt);
-  if (now < until) search?.hurry(now, Math.min(until, limit) - caller.since);
-  else heard.obey();
+  if (now < until) search?.speedUp(now, Math.min(until, limit) - caller.since);
+  else lastKnownMode.obey();
   return until;
 }
 
@@ -214,7 +214,7 @@ function decideProbe(
   slotOwner: Ticket | undefined,
 ): Decision | number {
   const { permits } = gate;
-  const { view, probes, advice } = gate.state;
+  const { view, probes, retryDelay } = gate.state;
   if (probes.coversCall(now)) return start(gate, new Ticket(0, "", now), slotOwner);
   // A grant lacks a permit if the call is no probe.
   const grant = permits.take();
@@ -228,8 +228,9 @@ function decideProbe(
   if (now < permits.askAt || now >= waitUntil) {
     const canWait = now < caller.siblingDeadline && !gate.context.unreachable;
     if (canWait && probes.detains(caller.askedAt)) return decideSibling(gate, probes, now, caller);
-    const error = reject(gate, now, view.state, view.reason, advice.next(now, permits.askAt - now));
-    // A call that has waited is not blamed, because its deadline can cancel the probe by itself.
+    const error = reject(gate, now, view.state, view.reason, retryDelay.next(now, permits.askAt - now));
+    // A call that has waited does not count as the cause of a cancellation, because its deadline
+    // can cancel the probe by itself.
     if (!hasWaited(caller)) probes.onRejected(error, caller.askedAt, now);
     return error;
   }
@@ -269,7 +270,7 @@ function decideOffline(
   if (breaker.probe) {
     if (now < caller.siblingDeadline && breaker.probes.detains(caller.askedAt))
       return decideSibling(gate, breaker.probes, now, caller);
-    const error = reject(gate, now, state, breaker.reason, gate.state.advice.next(now), cause);
+    const error = reject(gate, now, state, breaker.reason, gate.state.retryDelay.next(now), cause);
     if (!hasWaited(caller)) breaker.probes.onRejected(error, caller.askedAt, now);
     return error;
   }
@@ -278,7 +279,7 @@ function decideOffline(
   return (breaker.probe = startProbe(gate, new Ticket(0, "", now), slotOwner, breaker.probes, caller));
 }
 
-/** A sibling waits until it is overdue. Then it passes if there is room, or keeps waiting. */
+/** A sibling waits until it is overdue. Then it passes if few others have, or keeps waiting. */
 function decideSibling(gate: Gate, probes: Probes, now: number, caller: Caller): Ticket | number {
   const { askedAt, timeout } = caller;
   const waitLimit = timeout < Infinity ? timeout + SIBLING_GRACE : SIBLING_WAIT_LIMIT;
@@ -326,7 +327,7 @@ function reject(
   gate.recorder.countRejection();
   backOff(gate, now, delay);
   if (cause !== "forced" && cause !== "ramp" && cause !== "shedding" && cause !== "unanswered") {
-    gate.state.own.add(1, false, gate.state.view.offline, now);
+    gate.state.shadow.add(1, false, gate.state.view.offline, now);
   }
   const retryAfter = delay < Infinity ? Math.max(Math.ceil(delay), 0) : undefined;
   // In an outage each call is rejected, and a stack trace would be most of the cost.

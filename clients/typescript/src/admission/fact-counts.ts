@@ -1,5 +1,6 @@
 /**
- * Groups the failures of one item by their class and their facts. See "Items" in
+ * Counts the failures of one report item by their class and their facts, such as a status or an
+ * error code. The cluster uses these counts to tell client errors from an outage. See "Items" in
  * docs/internals/mechanisms.md.
  */
 
@@ -23,11 +24,11 @@ export class FactCounts {
 
   /**
    * Counts a failure that ran for `duration` milliseconds. Its facts are left out if they need a
-   * new entry and none is free, or if `hasRoom` says that the report is too large.
+   * new entry and none is free, or if `hasCapacity` says that the report is too large.
    */
-  add(failure: Failure, duration: number | undefined, hasRoom: () => boolean): void {
+  add(failure: Failure, duration: number | undefined, hasCapacity: () => boolean): void {
     const key = keyOf(failure);
-    if (!this.entries.has(key) && (this.entries.size >= MAX_ENTRIES || !hasRoom())) return;
+    if (!this.entries.has(key) && (this.entries.size >= MAX_ENTRIES || !hasCapacity())) return;
     const entry: wire.FailureFacts = { class: failure.errorClass, failures: 1, ...failure.facts };
     if (duration !== undefined) entry.duration_ms = Math.min(Math.ceil(duration), MAX_DURATION);
     this.put(key, entry);

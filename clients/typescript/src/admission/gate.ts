@@ -1,6 +1,8 @@
 /**
- * The gate joins the parts of this folder. Calls tell it how they have ended, and the background
- * tasks tell it what the nodes say. See "Gates and views" in docs/internals/mechanisms.md.
+ * A gate is everything that this process knows about one circuit, so that calls are decided without
+ * a request to the cluster. It ties the other modules of this folder together: calls tell it how
+ * they have ended, and the background tasks tell it what the nodes say. See "Gates and views" in
+ * docs/internals/mechanisms.md.
  */
 
 import type { State } from "../base/errors.js";
@@ -90,9 +92,11 @@ export class Gate {
     return this.state.view;
   }
 
-  /** An empty tag always gets the view, which a heard mode and an offline probe's report need. */
+  /**
+   * An empty tag always gets the view, which a last known mode and an offline probe's report need.
+   */
   get tag(): string {
-    return this.state.heard.isKnown || !this.recorder.offline.isEmpty ? "" : this.view.tag;
+    return this.state.lastKnownMode.isKnown || !this.recorder.offline.isEmpty ? "" : this.view.tag;
   }
 
   /** This circuit's entry for a `Sync`. */
@@ -128,7 +132,7 @@ export class Gate {
     }
     if (view.revision >= state.view.revision) {
       this.replaceView(view, now);
-      state.heard.onView(view, context.cluster);
+      state.lastKnownMode.onView(view, context.cluster);
       this.recorder.load.follow(message.limit, now);
       this.registration.onView(view, !!message.unregistered);
       const { suspension } = message;
@@ -142,7 +146,7 @@ export class Gate {
 
   /** Takes a view from a node without a quorum. Only its mode is used. */
   onViewWithoutQuorum(message: wire.View, cluster: string): void {
-    this.state.heard.hear(new View(message, this.context.clock.now()), cluster, this.view);
+    this.state.lastKnownMode.remember(new View(message, this.context.clock.now()), cluster, this.view);
     this.state.changed();
   }
 
@@ -210,8 +214,8 @@ export class Gate {
     // Calls of the old generation must not count for a failure rate in the new one.
     if (isNew) this.recorder.forgetCalls();
     if (isNew && view.admit === "all") state.onClosed();
-    // The advice has begun to grow before the half-open view arrives, so it goes on then.
-    if (isNew && !(state.view.admit === "none" && view.admit === "ask")) state.advice.reset();
+    // The retry delay has begun to grow before the half-open view arrives, so it goes on then.
+    if (isNew && !(state.view.admit === "none" && view.admit === "ask")) state.retryDelay.reset();
     // The backoff ends when the circuit admits calls in another way.
     const admitsAlike =
       view.admit === state.view.admit && view.shedding?.isDown === state.view.shedding?.isDown;

@@ -49,7 +49,7 @@ export class Load {
 
   /** Whether a call passes, and has taken a token. Without a limit, `share` is the only check. */
   admits(now: number, share: number): boolean {
-    const passes = (this.drawn ?? this.draw(share)) && this.hasRoom(now);
+    const passes = (this.drawn ?? this.draw(share)) && this.hasCapacity(now);
     this.drawn = undefined;
     if (passes && this.limit) this.tokens--;
     return passes;
@@ -65,7 +65,7 @@ export class Load {
       this.drawn = this.draw(share);
       if (!this.drawn) soon(() => (this.drawn = this.drawn === true ? true : undefined));
     }
-    return this.drawn && this.hasRoom(now);
+    return this.drawn && this.hasCapacity(now);
   }
 
   begin(ticket: Ticket): void {
@@ -103,7 +103,7 @@ export class Load {
     return Math.random() < (this.limit ? (this.limit.share ?? 0) : share);
   }
 
-  private hasRoom(now: number): boolean {
+  private hasCapacity(now: number): boolean {
     if (!this.limit) return true;
     const slots = Math.max(1, Math.floor((this.limit.running ?? 0) + this.rounding));
     return this.advance(now) < slots && this.tokens >= 1;

@@ -4,7 +4,7 @@
  */
 
 import type { State } from "../base/errors.js";
-import type { Advice } from "./retry-delay.js";
+import type { RetryDelay } from "./retry-delay.js";
 import { Probes } from "./probes.js";
 import { RateWindow } from "./rate-window.js";
 
@@ -16,14 +16,16 @@ export class OfflineBreaker {
   /** The ticket of the running probe. */
   probe: object | undefined;
   probes = new Probes();
-  /** A view, a hold or a suspension has opened the breaker, so the own breaker times its probes. */
+  /**
+   * A view, a hold or a suspension has opened the breaker, so the shadow breaker times its probes.
+   */
   inherited = false;
   /** Until when a consumer of a queue should pause, after this breaker has rejected a call. */
   backoffEnd = 0;
   /** The recent calls, for a policy with a failure rate. */
   readonly window = new RateWindow();
 
-  constructor(private readonly advice: Advice) {}
+  constructor(private readonly retryDelay: RetryDelay) {}
 
   /** Changes to `state`, and forgets the counted calls and the running probe. */
   enter(state: State, reason?: string, retryAt = 0): void {
@@ -34,7 +36,7 @@ export class OfflineBreaker {
     this.probe = undefined;
     this.probes = state === "closed" ? new Probes() : this.probes.next();
     this.window.clear();
-    this.advice.reset();
+    this.retryDelay.reset();
     if (state === "closed") this.inherited = false;
   }
 

@@ -152,7 +152,7 @@ export class Item {
     if (failure) this.failure = failure;
   }
 
-  /** Leaves out a new status if the item has no room. */
+  /** Leaves out a new status if the item is full. */
   countClientErrors(status: number, count: number): void {
     const counts = (this.clientErrors ??= new Map<number, number>());
     if (counts.size < MAX_STATUSES || counts.has(status))
@@ -231,9 +231,9 @@ export class Outcomes {
     const last = items.length > 0 ? items[items.length - 1] : undefined;
     if (last && !permit && !last.complete && last.generation === generation) {
       const hasRule = rule === undefined || (last.rule ?? rule) === rule;
-      const hasRoom = !failure || !last.facts || last.facts.fits(failure);
+      const hasCapacity = !failure || !last.facts || last.facts.fits(failure);
       // When half of the items are used, failures of different rules share an item.
-      if ((hasRule && hasRoom) || items.length >= MAX_ITEMS / 2) return last;
+      if ((hasRule && hasCapacity) || items.length >= MAX_ITEMS / 2) return last;
     }
     if (items.length >= MAX_ITEMS) return this.old;
     last?.shorten();
@@ -243,7 +243,7 @@ export class Outcomes {
   }
 
   addFacts(item: Item, failure: Failure, duration: number | undefined): void {
-    (item.facts ??= new FactCounts()).add(failure, duration, () => this.hasRoomForFacts());
+    (item.facts ??= new FactCounts()).add(failure, duration, () => this.hasCapacityForFacts());
   }
 
   /**
@@ -293,7 +293,7 @@ export class Outcomes {
     });
   }
 
-  private hasRoomForFacts(): boolean {
+  private hasCapacityForFacts(): boolean {
     const all = [...this.full, this.totals, ...this.items];
     return all.reduce((sum, { facts }) => sum + (facts?.bytes ?? 0), 0) < MAX_FACTS;
   }

@@ -1,9 +1,10 @@
 /**
- * Keeps a permit of the cluster until a call takes it. See "Probes" in
- * docs/internals/mechanisms.md.
+ * While a circuit is half-open, the cluster hands out permits so that only a few calls of the whole
+ * fleet probe the dependency. This module keeps such a permit until a call takes it. See "Probes"
+ * in docs/internals/mechanisms.md.
  *
- * A grant is the cluster's yes, stored as a ticket. It has no permit if the call may run as an
- * ordinary one, for example because the circuit has closed meanwhile.
+ * A grant is a positive answer of the cluster, stored as a ticket. It has no permit if the call may
+ * run as an ordinary one, for example because the circuit has closed in the meantime.
  */
 
 import { cancel, later } from "../base/time.js";

@@ -1,6 +1,10 @@
 /**
- * Tracks the probes of this process in one half-open period, and the calls beside them. Times are
- * in milliseconds. See "Probes" and "Siblings" in docs/internals/mechanisms.md.
+ * Tracks the probes of this process in one half-open period, and their siblings: the calls that
+ * begin together with a probe. Siblings are normally rejected. But a program that cancels all its
+ * calls when one fails then cancels each probe, and the circuit never closes. Once this module has
+ * seen that happen, it makes siblings wait for the probe.
+ *
+ * Times are in milliseconds. See "Probes" and "Siblings" in docs/internals/mechanisms.md.
  */
 
 import type { Clock } from "../base/clock.js";
@@ -11,7 +15,7 @@ import { onAbort } from "../base/signals.js";
 /** A call that begins before a probe is this old is its sibling. */
 const SIBLING_AGE = 100;
 /** The rejection of a sibling explains a cancellation that follows within this time. */
-const BLAME_TIME = 250;
+const CANCELLATION_CAUSE_WINDOW = 250;
 /** After this many late rounds, the next probe is a trial. */
 const LATE_ROUNDS = 3;
 /** So many overdue siblings of a probe pass without a permit. */
@@ -36,7 +40,10 @@ interface SiblingRejection {
 /** The errors with which siblings were rejected. */
 const siblingRejections = new WeakMap<RejectedError, SiblingRejection>();
 
-/** Passes a fallback's `answer` on. Unless that fails, the rejection `error` gets no blame. */
+/**
+ * Passes a fallback's `answer` on. Unless that fails, the rejection `error` cannot have caused a
+ * cancellation.
+ */
 export function noteFallback<Result>(error: RejectedError, answer: Promise<Result>): Promise<Result> {
   const rejection = siblingRejections.get(error);
   if (!rejection) return answer;
@@ -62,7 +69,10 @@ class Probe {
   /** Whether the probe's outcome is in the report that waits for its answer. */
   sent = false;
 
-  /** A probe that has first waited as a sibling is near its deadline, so it blames nothing. */
+  /**
+   * A probe that has first waited as a sibling is near its deadline, so its cancellation proves
+   * nothing.
+   */
   constructor(readonly hasWaited: boolean) {}
 }
 
@@ -75,7 +85,10 @@ export class Probes {
   constructor(
     /** The count of late rounds. It is an object, so that later half-open periods can share it. */
     private readonly late = { rounds: 0 },
-    /** Whether siblings wait, after a blamed rejection or a successful trial. */
+    /**
+     * Whether siblings wait, after a rejection that has cancelled a probe, or after a successful
+     * trial.
+     */
     private readonly siblings = { wait: false },
   ) {}
 
@@ -140,7 +153,9 @@ export class Probes {
     }
   }
 
-  /** Draws the conclusion from a cancelled probe: it blames a rejection, or is a late round. */
+  /**
+   * Finds the cause of a probe's cancellation: a sibling's rejection, or else it is a late round.
+   */
   onCancelled(ticket: Ticket, now: number): void {
     const probe = this.pending.get(ticket);
     if (!probe || probe.isCancelled) return;
@@ -148,7 +163,7 @@ export class Probes {
     // Only a rejection before the abort can have caused it.
     const cancelledAt = Math.min(probe.abortedAt, now);
     const earlier = probe.rejections.filter(({ at }) => at <= cancelledAt);
-    if (earlier.some(({ at, isAnswered }) => !isAnswered && cancelledAt - at <= BLAME_TIME)) {
+    if (earlier.some(({ at, isAnswered }) => !isAnswered && cancelledAt - at <= CANCELLATION_CAUSE_WINDOW)) {
       this.siblings.wait = true;
     } else if (earlier.length > 0 && !probe.isCounted) {
       this.late.rounds++;

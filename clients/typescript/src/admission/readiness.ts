@@ -1,5 +1,6 @@
 /**
- * Says when this process should try its next call. Times are in milliseconds. See "Readiness" in
+ * Tells a consumer of a queue how long to pause before it fetches its next job, so that it does not
+ * take jobs whose calls would be rejected. Times are in milliseconds. See "Readiness" in
  * docs/internals/mechanisms.md.
  */
 
@@ -77,11 +78,11 @@ async function sleep(gate: Gate, delay: number, signal: AbortSignal | undefined)
 
 /** Whether the next call would wait for a view. Such a circuit counts as ready. */
 function wouldAwaitView({ state, registration, context }: Gate, now: number): boolean {
-  const { view, heard, search, feed } = state;
+  const { view, lastKnownMode, search, feed } = state;
   if (!(view.missing ? registration.isAwaited(now) : now < (feed?.awaitUntil ?? 0))) return false;
   if (context.unreachable) return false;
   const expectsMode = !!search?.expectsMode();
-  return state.isOffline(now) ? view.missing && expectsMode : expectsMode || !heard.forcing(now);
+  return state.isOffline(now) ? view.missing && expectsMode : expectsMode || !lastKnownMode.forcing(now);
 }
 
 /** Returns the pause of `knownPause`, or "backoff" if only a call can end the rejections. */
@@ -96,7 +97,7 @@ function pauseOf({ state, context }: Gate, now: number): Pause {
 function knownPause(state: CircuitState, now: number): Pause {
   const { view } = state;
   const breaker = state.offlineBreaker(now);
-  const forcing = state.heard.forcing(now);
+  const forcing = state.lastKnownMode.forcing(now);
   if (forcing) return forcing.admit === "none" ? restUntil(forcing.modeUntil, now) : 0;
   if (breaker) {
     const choice = state.offlineChoice();

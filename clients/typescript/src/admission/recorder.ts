@@ -53,13 +53,13 @@ export class Recorder {
   /** When a probe of the offline breaker last succeeded. Earlier failures are out of date. */
   private recoveredAt = -Infinity;
   private readonly slowCalls: SlowCalls;
-  private readonly rateAlarm = new RateAlarm(() => this.hurry({ regular: true }));
+  private readonly rateAlarm = new RateAlarm(() => this.flushEarly({ regular: true }));
 
   constructor(
     private readonly context: GateContext,
     private readonly state: CircuitState,
     /** Asks the client's background task to send this circuit's outcomes now. */
-    private readonly hurry: (urgency?: Urgency) => void,
+    private readonly flushEarly: (urgency?: Urgency) => void,
   ) {
     this.slowCalls = new SlowCalls(context.clock, (ticket, now) => this.countSlow(ticket, now));
   }
@@ -162,7 +162,7 @@ export class Recorder {
   /** Takes an answer of the cluster, which can make the report of offline probes due. */
   onOnline(): void {
     this.offline.onOnline(this.state.view);
-    if (this.offline.isDue) this.hurry();
+    if (this.offline.isDue) this.flushEarly();
   }
 
   /** Forgets the calls that count for a failure rate. */
@@ -185,7 +185,7 @@ export class Recorder {
     return ticket.began < this.context.clock.stalls.resumedAt;
   }
 
-  /** Whether it is a wrong request for which no user has a rule. */
+  /** Whether it is a client error for which no user has a rule. */
   private isSpared({ errorClass, facts, retryAfter }: Failure): boolean {
     const isWrong = facts ? isClientError(facts) : this.state.isAdaptive && isClientErrorClass(errorClass);
     return isWrong && !retryAfter && !this.state.view.classes.counts(errorClass);
@@ -212,13 +212,13 @@ export class Recorder {
     // An item states only the time to retry of its last failure, so nothing may follow this one.
     if (failure?.retryAfter && report.retryAfter) {
       item.complete = true;
-      this.hurry();
+      this.flushEarly();
     }
     const breaker = state.offlineBreaker(now);
-    // A wrong request neither extends a run nor ends one.
+    // A client error neither extends a run nor ends one.
     const counted = failure && this.isSpared(failure) ? undefined : failure;
-    if (counted) state.own.add(1, true, view.offline, now);
-    else if (!failure) state.own.close();
+    if (counted) state.shadow.add(1, true, view.offline, now);
+    else if (!failure) state.shadow.close();
     if (this.offline.isDue || (breaker && !state.suspended && state.isCutOff(now))) {
       if (counted) this.offline.onFailure(now);
       else if (!failure && ticket.probes && ticket.probes === breaker?.probes)
@@ -233,8 +233,8 @@ export class Recorder {
     const current = ticket.generation === view.generation && ticket.cluster === state.cluster;
     if (ticket.permit || !(current || ticket.generation === undefined) || this.wasInterrupted(ticket)) return;
 
-    if (failure ? report.failures : this.reportNextSuccess) this.hurry();
-    else if (sampled && report.share !== undefined) this.hurry({ canWait: true });
+    if (failure ? report.failures : this.reportNextSuccess) this.flushEarly();
+    else if (sampled && report.share !== undefined) this.flushEarly({ canWait: true });
     if (failure) {
       // The cluster must learn at once when the failures end. Otherwise sampling tells it.
       this.reportNextSuccess ||= report.failures && report.share === undefined;
@@ -262,17 +262,17 @@ export class Recorder {
     run.failures++;
     if (!sampled) run.unsampled++;
     const limit = view.classes.get(rule)?.holdAfter ?? (breaker ? view.offline.failures : view.holdAfter);
-    if (run.failures < limit || state.heard.forcing(now)) return;
+    if (run.failures < limit || state.lastKnownMode.forcing(now)) return;
     if (breaker) {
       if (breaker.state === "closed") breaker.enter("open", failure.reason, now + view.offline.open);
     } else if (!state.hold) {
       // Failures that come this fast are no coincidence, so all of them count as sampled.
       if (now - run.began <= limit * state.report.burst) item.sampled.add("failures", run.unsampled);
-      this.hurry();
+      this.flushEarly();
       // A program that allows all calls without the cluster gets no hold.
       if (settings.onUnreachable === "allow") return runs.clear();
       state.hold = { until: now + settings.acquireTimeout, reason: failure.reason, sent: false };
-      state.own.open(view.offline, now);
+      state.shadow.open(view.offline, now);
     }
   }
 
@@ -281,7 +281,7 @@ export class Recorder {
     const { state } = this;
     if (failure) {
       const rules = state.view.offline;
-      const until = breaker.inherited ? state.own.retryAt(rules, now) : now + rules.open;
+      const until = breaker.inherited ? state.shadow.retryAt(rules, now) : now + rules.open;
       breaker.enter("open", failure.reason, until);
     } else {
       breaker.enter("closed");
@@ -317,14 +317,14 @@ export class Recorder {
     // The item is never sent, and would keep the error's text in memory for ever.
     if (context.alone) item.failure = undefined;
     if (permit) {
-      this.hurry();
+      this.flushEarly();
     } else if (report.needsPeriod && generation && generation === view.generation) {
       const { period } = outcomes;
-      // For a rate, a wrong request is a good call.
+      // For a rate, a client error is a good call.
       if (failure && this.isSpared(failure)) period.add("successes", undefined, wasSlow);
       else period.add(kind, failure, wasSlow);
       period.began = Math.min(period.began, now);
-      if (period.summary.calls >= report.everyCalls) this.hurry({ regular: true });
+      if (period.summary.calls >= report.everyCalls) this.flushEarly({ regular: true });
     }
     return item;
   }
@@ -334,6 +334,6 @@ export class Recorder {
     this.outcomes.expire(this.oldBefore(now));
     this.record(ticket, "slow", now);
     ticket.wasSlow = true;
-    if (this.state.report.slowCalls) this.hurry();
+    if (this.state.report.slowCalls) this.flushEarly();
   }
 }

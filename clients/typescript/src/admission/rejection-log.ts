@@ -25,7 +25,7 @@ export class Rejections {
 
 export class RejectionLog {
   /** The lines that are left in this period. */
-  private room = 0;
+  private linesLeft = 0;
   private periodUntil = -Infinity;
   /** How many circuits have begun to reject calls in this period, and got no line. */
   private begun = 0;
@@ -56,13 +56,14 @@ export class RejectionLog {
     this.beginPeriod(now);
     this.waiting.delete(rejections);
     if (!why === !logged) return;
-    // The recovery of a named circuit waits for room, or "rejects calls" would stay its last line.
-    if (why ? now < rejections.quietUntil : logged === "named" && this.room === 0) {
+    // The recovery of a named circuit waits for a free line, or "rejects calls" would stay its last
+    // line.
+    if (why ? now < rejections.quietUntil : logged === "named" && this.linesLeft === 0) {
       this.waiting.add(rejections);
     } else if (why) {
       rejections.quietUntil = now + PERIOD;
-      rejections.logged = this.room > 0 ? "named" : "counted";
-      if (this.room > 0) this.writeNamed("warn", `the circuit ${circuit} rejects calls ${why}`);
+      rejections.logged = this.linesLeft > 0 ? "named" : "counted";
+      if (this.linesLeft > 0) this.writeNamed("warn", `the circuit ${circuit} rejects calls ${why}`);
       else this.begun++;
     } else {
       rejections.logged = undefined;
@@ -73,7 +74,7 @@ export class RejectionLog {
 
   private beginPeriod(now: number): void {
     if (now < this.periodUntil) return;
-    this.room = MAX_LINES;
+    this.linesLeft = MAX_LINES;
     this.periodUntil = now + PERIOD;
     this.writeCounts();
   }
@@ -97,7 +98,7 @@ export class RejectionLog {
   }
 
   private writeNamed(level: "warn" | "info", message: string): void {
-    this.room--;
+    this.linesLeft--;
     this.write(level, message);
   }
 

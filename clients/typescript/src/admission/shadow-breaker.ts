@@ -1,6 +1,6 @@
 /**
  * Says when a circuit breaker of this process alone would probe. Times are in milliseconds. See
- * "Own breaker" in docs/internals/mechanisms.md.
+ * "Shadow breaker" in docs/internals/mechanisms.md.
  */
 
 import type { OfflineRules } from "./view.js";
@@ -9,12 +9,12 @@ import type { OfflineRules } from "./view.js";
 const SHORT_PAUSE = 5000;
 
 /** Follows the calls since the last success, as if the rejected ones had failed. */
-export class OwnBreaker {
-  /** The calls that the own breaker would have admitted. */
+export class ShadowBreaker {
+  /** The calls that the shadow breaker would have admitted. */
   private attempts = 0;
   /** The calls that have really failed. */
   private failures = 0;
-  /** When the own breaker's open period ends. */
+  /** When the shadow breaker's open period ends. */
   private probeAt = -Infinity;
   /** When the window of a failure rate ends. */
   private windowUntil = -Infinity;
@@ -38,7 +38,7 @@ export class OwnBreaker {
     if (this.attempts >= limit) this.probeAt = now + rules.open;
   }
 
-  /** Counts enough failures to open the own breaker, as at a hold or a suspension. */
+  /** Counts enough failures to open the shadow breaker, as at a hold or a suspension. */
   open(rules: OfflineRules, now: number): void {
     this.add(limitOf(rules), true, rules, now);
   }
@@ -51,7 +51,7 @@ export class OwnBreaker {
   }
 }
 
-/** The number of failed calls that opens the own breaker. */
+/** The number of failed calls that opens the shadow breaker. */
 function limitOf(rules: OfflineRules): number {
   return rules.failures < Infinity ? rules.failures : Math.max(rules.minCalls, 1);
 }

@@ -1,21 +1,22 @@
 /**
- * Knows what decides about one circuit's calls: the view, a hold, or the offline breaker. See
- * "Hold", "Suspension" and "Offline breaker" in docs/internals/mechanisms.md.
+ * Tracks what currently decides about a circuit's calls: the cluster's view, a hold, or the offline
+ * breaker. See "Hold", "Suspension" and "Offline breaker" in docs/internals/mechanisms.md.
  *
- * It also tells the program's observers, which expect the three states of a classic breaker. So
- * during a stop they are told "open". A program may then make no more calls, and nobody would
- * notice the recovery. So after a silence as long as the time to retry, they are told "half_open".
+ * It also notifies the program's observers, which expect the three states of a classic breaker.
+ * While an adaptive circuit blocks calls (a "stop"), they are told "open". A program might then
+ * make no more calls, and nobody would notice the recovery. So they are told "half_open" once no
+ * call has come for as long as the retry delay.
  */
 
 import { explain, type RejectionCause, type State } from "../base/errors.js";
 import { Signal } from "../base/time.js";
 import type * as wire from "../base/wire.js";
 import type { Failure } from "../outcome/failure.js";
-import { Advice } from "./retry-delay.js";
+import { RetryDelay } from "./retry-delay.js";
 import type { GateContext } from "./context.js";
-import { HeardMode } from "./last-known-mode.js";
+import { LastKnownMode } from "./last-known-mode.js";
 import { OfflineBreaker } from "./offline-breaker.js";
-import { OwnBreaker } from "./shadow-breaker.js";
+import { ShadowBreaker } from "./shadow-breaker.js";
 import { Probes } from "./probes.js";
 import { Rejections } from "./rejection-log.js";
 import type { Throttle } from "./throttle.js";
@@ -38,7 +39,7 @@ export interface ViewSource {
 /** Asks further nodes for the circuit's view, if the node in use gives none. */
 export interface ViewSearch {
   /** Speeds up the search, because a call waits for the view, for at most the time `wait`. */
-  hurry(now: number, wait: number): void;
+  speedUp(now: number, wait: number): void;
   /** Whether a node without a quorum has yet to say if the circuit has a mode. */
   expectsMode(): boolean;
 }
@@ -58,16 +59,16 @@ export class CircuitState {
   /** Undefined if the client is alone. */
   feed: ViewSource | undefined;
   search: ViewSearch | undefined;
-  readonly heard = new HeardMode();
+  readonly lastKnownMode = new LastKnownMode();
   readonly unanswered = new Unanswered();
   /** The offline breaker, while it decides. `offlineBreaker` brings this field up to date. */
   breaker: OfflineBreaker | undefined;
-  readonly own = new OwnBreaker();
+  readonly shadow = new ShadowBreaker();
   /** When this circuit alone goes offline, because its requests for permits get no answer. */
   unansweredAt = Infinity;
   /** Tracks this process's probes with a permit, in the current generation. */
   probes = new Probes();
-  readonly advice = new Advice();
+  readonly retryDelay = new RetryDelay();
   /** The end of the backoff while the view decides. The offline breaker has its own. */
   backoffEnd = 0;
   /** The runs by their rules. The key "" stands for the general rule. */
@@ -102,7 +103,7 @@ export class CircuitState {
   /** The cluster's values for a stop, while the view has one and decides. */
   get stop(): Shedding | undefined {
     const { shedding } = this.view;
-    return shedding?.isDown && !this.breaker && !this.heard.obeyed?.modeUntil ? shedding : undefined;
+    return shedding?.isDown && !this.breaker && !this.lastKnownMode.obeyed?.modeUntil ? shedding : undefined;
   }
 
   /** When the silence of a stop has lasted long enough that observers are told "half_open". */
@@ -114,7 +115,7 @@ export class CircuitState {
   throttle(now: number): Throttle | undefined {
     const { throttle } = this.unanswered;
     if (!throttle?.isOn || this.context.settings.onUnreachable === "allow") return undefined;
-    return now < (this.heard.obeyed ?? this.view).modeUntil ? undefined : throttle;
+    return now < (this.lastKnownMode.obeyed ?? this.view).modeUntil ? undefined : throttle;
   }
 
   /** By the view, or without one by the declared policy. */
@@ -139,13 +140,13 @@ export class CircuitState {
 
   /** Returns the offline breaker if it decides now. Creates or drops it as needed. */
   offlineBreaker(now: number): OfflineBreaker | undefined {
-    const { view, hold, heard } = this;
-    // An offline client has found no node with a quorum, so a heard mode takes effect.
-    if (heard.isKnown && this.isOffline(now)) heard.obey();
-    const hadMode = view.modeUntil > 0 || !!heard.obeyed?.modeUntil;
-    // A mode outranks being offline, unless a newer heard view has lifted it.
-    const offline = (this.isCutOff(now) && now >= view.modeUntil) || (heard.obeyed && view.modeUntil > 0);
-    if (heard.forcing(now)) {
+    const { view, hold, lastKnownMode } = this;
+    // An offline client has found no node with a quorum, so a last known mode takes effect.
+    if (lastKnownMode.isKnown && this.isOffline(now)) lastKnownMode.obey();
+    const hadMode = view.modeUntil > 0 || !!lastKnownMode.obeyed?.modeUntil;
+    // A mode outranks being offline, unless a newer view without a quorum has lifted it.
+    const offline = (this.isCutOff(now) && now >= view.modeUntil) || (lastKnownMode.obeyed && view.modeUntil > 0);
+    if (lastKnownMode.forcing(now)) {
       if (this.breaker ?? hold) this.followView();
     } else if (!(
       offline ||
@@ -156,9 +157,9 @@ export class CircuitState {
       this.breaker = undefined;
     } else if (!this.breaker) {
       // A view with a mode hides the underlying state, so the breaker then begins closed.
-      this.breaker = new OfflineBreaker(this.advice);
+      this.breaker = new OfflineBreaker(this.retryDelay);
       if (hold) {
-        this.breaker.inherit(hold.reason, this.own.retryAt(view.offline, Math.min(now, hold.until)));
+        this.breaker.inherit(hold.reason, this.shadow.retryAt(view.offline, Math.min(now, hold.until)));
       } else if ((view.admit === "none" || view.admit === "ask") && !hadMode) {
         this.breaker.inherit(view.reason, view.admit === "none" ? view.retryAt : now);
       }
@@ -169,7 +170,7 @@ export class CircuitState {
   /** Returns the state that calls obey now. It tells the observers if their state has changed. */
   at(now: number): State {
     const breaker = this.offlineBreaker(now);
-    const view = this.heard.forcing(now) ?? this.view;
+    const view = this.lastKnownMode.forcing(now) ?? this.view;
     const state = breaker ? breaker.stateAt(now) : view.state;
     const { stop, rejections } = this;
     this.silentSince = stop && (this.silentSince ?? now);
@@ -235,7 +236,7 @@ export class CircuitState {
 
   /** Forgets this client's failures and probes, because the cluster has closed the circuit. */
   onClosed(): void {
-    this.own.close();
+    this.shadow.close();
     this.probes = new Probes();
   }
 
@@ -244,8 +245,8 @@ export class CircuitState {
     if (revision === this.lastSuspension) return;
     this.suspended = true;
     this.lastSuspension = revision;
-    // This client's own calls fail, so the own breaker opens too.
-    this.own.open(this.view.offline, now);
+    // This client's own calls fail, so the shadow breaker opens too.
+    this.shadow.open(this.view.offline, now);
     this.offlineBreaker(now)?.inherit(reason, now + (remaining ?? Infinity));
   }
 
@@ -257,7 +258,7 @@ export class CircuitState {
   }
 
   private admitsAll(state: State, now: number): boolean {
-    const view = this.heard.forcing(now) ?? this.view;
+    const view = this.lastKnownMode.forcing(now) ?? this.view;
     if (this.throttle(now)) return false;
     if (!this.breaker) return view.admit === "all" && !this.hold && !view.shedding && now >= view.rampUntil;
     const choice = this.offlineChoice();
@@ -269,7 +270,7 @@ export class CircuitState {
     this.cancelExpiry?.();
     this.cancelExpiry = undefined;
     const { breaker, view } = this;
-    const forcing = this.heard.forcing(now);
+    const forcing = this.lastKnownMode.forcing(now);
     let at = Infinity;
     if (forcing) at = forcing.modeUntil;
     else if (breaker) at = breaker.state === "open" ? breaker.retryAt : Infinity;

@@ -1,6 +1,8 @@
 /**
- * Throttles the calls of this process while all are cancelled after the same wait. Times are in
- * milliseconds. See "Cancelled calls" in docs/internals/mechanisms.md.
+ * Detects a hanging dependency from cancellations alone. A cancelled call is not a failure, but if
+ * all calls are cancelled after the same wait, that wait is probably the callers' timeout. The
+ * throttle then admits only occasional calls until one gets an answer. Times are in milliseconds.
+ * See "Cancelled calls" in docs/internals/mechanisms.md.
  */
 
 /** A call that is cancelled within this time has not waited for an answer. */

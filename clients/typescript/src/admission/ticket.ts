@@ -1,6 +1,8 @@
 /**
- * What a circuit needs to count an admitted call, and whether its inner calls share its admission.
- * See "Decide" and "Limit" in docs/internals/mechanisms.md.
+ * A ticket is what the client remembers about an admitted call until it ends. The circuit can
+ * change in between, so the ticket records the generation under which the call was admitted. It
+ * also decides whether nested calls share that admission. See "Decide" and "Limit" in
+ * docs/internals/mechanisms.md.
  */
 
 import type { Probes } from "./probes.js";

@@ -1,15 +1,18 @@
-/** Ends the calls of one circuit: has their errors classified, counts them, and tells the hook. */
+/**
+ * Ends the calls of one circuit: classifies each result or error, counts the outcome in the
+ * circuit's gate, and passes it to the program's hook.
+ */
 
 import type { Gate } from "../admission/gate.js";
 import type { Ticket } from "../admission/ticket.js";
 import { attempt, RejectedError } from "../base/errors.js";
 import type { CircuitName, Outcome } from "../base/hooks.js";
-import { type Blame, chainOf, isAbort, isFromBlockingCall } from "../outcome/error-source.js";
+import { type ErrorSource, chainOf, isAbort, isFromBlockingCall } from "../outcome/error-source.js";
 import {
-  blameCall,
+  sourceOfCallError,
   type Circumstances,
   type Classifier,
-  findBlame,
+  findErrorSource,
   type Stated,
 } from "../outcome/classifier.js";
 import { describeError, type Failure } from "../outcome/failure.js";
@@ -65,8 +68,8 @@ export class Finisher {
   /** Counts a call that the program or an adapter has declared a failure. */
   fail(gate: Gate, ticket: Ticket, error: unknown, stated: Stated): Outcome {
     if (learnFromProbe(gate, ticket, error)) return this.end(gate, ticket, "ignored");
-    const found = stated.errorClass ? undefined : findBlame(error);
-    const failure = this.describe(gate, error, found, { ...stated, isReason: typeof error === "string" });
+    const source = stated.errorClass ? undefined : findErrorSource(error);
+    const failure = this.describe(gate, error, source, { ...stated, isReason: typeof error === "string" });
     return this.end(gate, ticket, failure);
   }
 
@@ -90,18 +93,18 @@ export class Finisher {
   endWithError(gate: Gate, ticket: Ticket, error: unknown, circumstances: Circumstances): Verdict {
     const { recorder, context } = gate;
     learnFromProbe(gate, ticket, error, circumstances.signal);
-    const found = blameCall(error, circumstances);
+    const source = sourceOfCallError(error, circumstances);
     // A stall by other code causes timeouts. Before other errors, the call itself has blocked.
-    if (found !== "timeout" || attempt(() => isFromBlockingCall(error))) recorder.excuseBlocking(ticket);
+    if (source !== "timeout" || attempt(() => isFromBlockingCall(error))) recorder.excuseBlocking(ticket);
     const hasOtherSuccess = (): boolean => recorder.successes > ticket.successesBefore;
-    const kind = this.classifier.classify(error, found, circumstances, context.settings.log, hasOtherSuccess);
+    const kind = this.classifier.classify(error, source, circumstances, context.settings.log, hasOtherSuccess);
     if (kind === "cancelled") return this.cancel(gate, ticket) === "failure" ? "failure" : "ignored";
     if (kind === "aborted") this.cancel(gate, ticket);
-    else this.end(gate, ticket, kind === "failure" ? this.describe(gate, error, found) : kind);
+    else this.end(gate, ticket, kind === "failure" ? this.describe(gate, error, source) : kind);
     return kind;
   }
 
-  private describe(gate: Gate, error: unknown, found: Blame | undefined, stated: Stated = {}): Failure {
+  private describe(gate: Gate, error: unknown, source: ErrorSource | undefined, stated: Stated = {}): Failure {
     const { settings } = gate.context;
     const demands = {
       rules: gate.view.classes,
@@ -110,7 +113,7 @@ export class Finisher {
     };
     return this.classifier.describe(
       error,
-      found,
+      source,
       this.isOfBreaker ? { ...stated, isStated: true } : stated,
       settings,
       demands,
@@ -127,8 +130,8 @@ function learnFromProbe(gate: Gate, ticket: Ticket, error: unknown, signal?: Abo
   // The reason of an abort is often the rejection of a sibling.
   if (signal?.aborted || has(isAbort)) {
     // A probe that passes its caller's deadline has failed.
-    const found = findBlame(signal?.aborted ? signal.reason : error, signal);
-    if (found !== "timeout") probes.onCancelled(ticket, gate.context.clock.now());
+    const source = findErrorSource(signal?.aborted ? signal.reason : error, signal);
+    if (source !== "timeout") probes.onCancelled(ticket, gate.context.clock.now());
   } else if (isOwn) probes.hidesInnerCalls = true;
   return isOwn;
 }

@@ -147,8 +147,8 @@ export class Settings {
     if (!["local", "allow", "reject"].includes(this.onUnreachable)) {
       throw new ConfigError("onUnreachable must be local, allow or reject");
     }
-    const hurries = this.stream && this.onUnreachable !== "reject";
-    this.firstViewTimeout = options.acquireTimeout ?? (hurries ? FIRST_VIEW_TIMEOUT : this.acquireTimeout);
+    const waitsBriefly = this.stream && this.onUnreachable !== "reject";
+    this.firstViewTimeout = options.acquireTimeout ?? (waitsBriefly ? FIRST_VIEW_TIMEOUT : this.acquireTimeout);
     const reasons = options.reasons ?? variable("REASONS") ?? "type";
     if (reasons !== "text" && reasons !== "type")
       throw new ConfigError("reasons (BRAMA_REASONS) must be text or type");

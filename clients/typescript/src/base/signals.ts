@@ -1,4 +1,4 @@
-/** The `AbortSignal`s of callers. */
+/** Helpers to listen to the `AbortSignal`s of callers and to combine them. */
 
 const listeners = new WeakMap<AbortSignal, Set<() => void>>();
 /** A signal that `either` has made keeps its controller alive. */

@@ -1,9 +1,10 @@
 /**
- * Notices when the process stands still: "Lost time" in docs/internals/protocol.md.
+ * Detects process pauses, such as a blocked event loop or a suspended process. A pause lets all
+ * running calls time out, which must not count against the dependency. See "Lost time" in
+ * docs/internals/protocol.md.
  *
- * A stopped process, or a blocked event loop, lets all running calls pass their deadlines. A tick
- * that comes late shows this. The timer of a call can run before that tick, so each reading of the
- * clock also looks at the time since the last tick.
+ * A periodic tick that comes late reveals a pause. The timer of a call can fire before that tick,
+ * so each reading of the clock also checks the time since the last tick.
  */
 
 import { performance as loop } from "node:perf_hooks";

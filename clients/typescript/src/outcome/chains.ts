@@ -1,4 +1,7 @@
-/** Splits an error with its causes and members into chains. */
+/**
+ * Flattens an error into chains, one for each path from the thrown error through its causes and the
+ * members of groups to an innermost error. The facts of a failure are read from these chains.
+ */
 
 import { attempt, BramaError, RejectedError, TimeoutError } from "../base/errors.js";
 import { field, isError, isObject, stored } from "../base/fields.js";

@@ -9,7 +9,7 @@ import { attempt, messageOf, RejectedError } from "../base/errors.js";
 import { checkFailureOptions, checkFunctions, type FailureOptions } from "../base/hooks.js";
 import type { Log } from "../base/log.js";
 import type { Settings } from "../base/settings.js";
-import { blame, type Blame, chainOf, inspect, speaksOfAbort } from "./error-source.js";
+import { errorSource, type ErrorSource, chainOf, inspect, speaksOfAbort } from "./error-source.js";
 import { type ClassLookup, describeError, type Failure } from "./failure.js";
 
 /** `aborted` is a cancellation by an `AbortError`, to which no filter applies. */
@@ -65,35 +65,37 @@ export class Classifier {
     this.options = { ...checkFailureOptions(options), errorFilter, ignore };
   }
 
-  /** After so many milliseconds, a cancelled call is a failure. Undefined if the program sets none. */
+  /**
+   * After so many milliseconds, a cancelled call is a failure. Undefined if the program sets none.
+   */
   dropLimit(settings: Settings): number | undefined {
     return this.options.dropLimit ?? settings.failures.dropLimit;
   }
 
   /**
-   * `found` is the result of `blameCall`. `hasOtherSuccess` says whether another call has succeeded
-   * while this one ran.
+   * `source` is the result of `sourceOfCallError`. `hasOtherSuccess` says whether another call has
+   * succeeded while this one ran.
    */
   classify(
     error: unknown,
-    found: Blame,
+    source: ErrorSource,
     { args, tooLate }: Circumstances,
     log: Log,
     hasOtherSuccess: () => boolean,
   ): Classification {
-    if (found === "cancelled" && attempt(() => inspect(error).name === "AbortError")) return "aborted";
+    if (source === "cancelled" && attempt(() => inspect(error).name === "AbortError")) return "aborted";
     const filtered = this.filter(error, args, log);
     if (filtered) return filtered;
-    if (found === "cancelled") return "cancelled";
+    if (source === "cancelled") return "cancelled";
     // A success meanwhile shows that the slots of a pool are held by calls that get answers.
-    if (found === "pool" && hasOtherSuccess()) return "ignored";
-    return found === "caller" || (found === "timeout" && tooLate) ? "ignored" : "failure";
+    if (source === "pool" && hasOtherSuccess()) return "ignored";
+    return source === "caller" || (source === "timeout" && tooLate) ? "ignored" : "failure";
   }
 
   /** Gives an error that is a failure its reason, class and facts. */
   describe(
     error: unknown,
-    found: Blame | undefined,
+    source: ErrorSource | undefined,
     stated: Stated,
     settings: Settings,
     demands: Demands,
@@ -112,7 +114,7 @@ export class Classifier {
       isStated: stated.isStated,
       isAdaptive: demands.isAdaptive,
       isTimed: demands.isTimed,
-      isTimeout: found === "timeout",
+      isTimeout: source === "timeout",
       rules: demands.rules,
       retryAfter: stated.retryAfter,
       typeOnly: settings.reasons === "type" && !stated.isReason,
@@ -130,21 +132,21 @@ export class Classifier {
   }
 }
 
-/** Whose fault the error of a call is. An abort of the caller's signal can explain the error. */
-export function blameCall(error: unknown, { signal, obeysSignal, mistaken }: Circumstances): Blame {
-  const found = mistaken ? "caller" : findBlame(error, signal);
-  if (found === "dependency" && signal?.aborted && (obeysSignal || attempt(() => speaksOfAbort(error)))) {
-    return findBlame(signal.reason, signal);
+/** The source of a call's error. An abort of the caller's signal can explain the error. */
+export function sourceOfCallError(error: unknown, { signal, obeysSignal, mistaken }: Circumstances): ErrorSource {
+  const source = mistaken ? "caller" : findErrorSource(error, signal);
+  if (source === "dependency" && signal?.aborted && (obeysSignal || attempt(() => speaksOfAbort(error)))) {
+    return findErrorSource(signal.reason, signal);
   }
-  return found;
+  return source;
 }
 
 export function isCausedBy(error: unknown, cause: unknown): boolean {
   return error === cause || !!attempt(() => chainOf(error).some((link) => link === cause));
 }
 
-export function findBlame(error: unknown, signal?: AbortSignal): Blame {
-  return attempt(() => blame(error, signal)) ?? "dependency";
+export function findErrorSource(error: unknown, signal?: AbortSignal): ErrorSource {
+  return attempt(() => errorSource(error, signal)) ?? "dependency";
 }
 
 function holds(filter: Filter | undefined, error: unknown, args: unknown[]): boolean {

@@ -1,6 +1,8 @@
 /**
- * Finds out whose fault an error is, from what fetch, undici, axios, got, node-fetch, grpc-js and
- * the modules of Node.js put into theirs. All functions here can throw, since getters can.
+ * Finds the source of an error: the dependency, a timeout, a cancellation or the caller's own
+ * mistake. That decides whether the error counts against the circuit. The evidence is what fetch,
+ * undici, axios, got, node-fetch, grpc-js and the modules of Node.js put into their errors. All
+ * functions here can throw, because an error's getters can.
  */
 
 import { runInThisContext } from "node:vm";
@@ -13,7 +15,7 @@ import { isAbortReason } from "./aborts.js";
  * `caller`: a mistake of the program, or the refusal of a limiter or a breaker of its process.
  * `pool`: the wait for a slot has timed out. A dependency that hangs causes that, too.
  */
-export type Blame = "dependency" | "timeout" | "pool" | "cancelled" | "caller";
+export type ErrorSource = "dependency" | "timeout" | "pool" | "cancelled" | "caller";
 
 export interface Thrown {
   name?: unknown;
@@ -99,8 +101,8 @@ const DISPATCHERS = [1, 2].map((version) => Symbol.for(`undici.globalDispatcher.
 /** In Jest, the modules of Node.js have another global object than this one. */
 const GLOBALS = [globalThis, runInThisContext("globalThis") as object];
 
-/** Whose fault the error is. `signal` is the caller's, if the client knows it. */
-export function blame(error: unknown, signal?: AbortSignal, depth = 0): Blame {
+/** The source of an error. `signal` is the caller's, if the client knows it. */
+export function errorSource(error: unknown, signal?: AbortSignal, depth = 0): ErrorSource {
   const chain = chainOf(error);
   if (chain.some((link) => link instanceof RejectedError || isRejectionByProxy(link))) return "caller";
   const shown = signal?.aborted ? signal : get(inspect(error), "config")?.signal;
@@ -124,9 +126,9 @@ export function blame(error: unknown, signal?: AbortSignal, depth = 0): Blame {
   if (chain.some((link) => !responseStatus(link) && POOL_TEXT.test(messageOf(link)))) return "pool";
   const members = chain.map((link) => get(link, "errors")).find(Array.isArray) as unknown[] | undefined;
   if (members?.length && depth < MAX_GROUP_DEPTH) {
-    const blames = new Set(members.map((member) => blame(member, signal, depth + 1)));
+    const sources = new Set(members.map((member) => errorSource(member, signal, depth + 1)));
     return (
-      (["dependency", "timeout", "pool", "cancelled"] as const).find((each) => blames.has(each)) ?? "caller"
+      (["dependency", "timeout", "pool", "cancelled"] as const).find((each) => sources.has(each)) ?? "caller"
     );
   }
   // For the network, `fetch` rejects with a TypeError that has a cause.
@@ -229,7 +231,9 @@ export function isTimeout(error: Thrown): boolean {
   return grpcCode(error) === "DEADLINE_EXCEEDED";
 }
 
-/** Whether `brama proxy` has answered in place of the dependency. It takes an error or a response. */
+/**
+ * Whether `brama proxy` has answered in place of the dependency. It takes an error or a response.
+ */
 export function isRejectionByProxy(error: Thrown): boolean {
   if (responseStatus(error) !== 503) return false;
   const { $response } = error as { $response?: unknown };

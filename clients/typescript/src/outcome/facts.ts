@@ -1,4 +1,8 @@
-/** Reads what the dependency has said from an error: "Facts" in docs/internals/protocol.md. */
+/**
+ * Extracts the facts of a failure from its error: what the dependency has answered, such as a
+ * status or an error code. The cluster uses them to tell client errors from an outage. See "Facts"
+ * in docs/internals/protocol.md.
+ */
 
 import { first } from "../base/fields.js";
 import type { Facts } from "../base/wire.js";

@@ -125,7 +125,9 @@ export function describeError(error: unknown, choices: Choices = {}): Failure {
   return new Failure(choices.reason ?? found.text, errorClass, wait, derived === TIMEOUT, facts, typeReason);
 }
 
-/** The client's own timeout keeps its text. It is made again, because a program can amend a message. */
+/**
+ * The client's own timeout keeps its text. It is made again, because a program can amend a message.
+ */
 function timeoutReason(error: unknown): string | undefined {
   const limit: unknown = error instanceof TimeoutError && error.timeout;
   return typeof limit === "number" ? `TimeoutError: timed out after ${limit} ms` : undefined;
@@ -142,7 +144,7 @@ function factsOf(
   const facts = isTimeout ? { timeout: true } : factsIn(search(evidence));
   if (retryAfter > 0)
     for (const each of facts.members ?? [facts]) each.retry_after_ms ??= boundRetryAfter(retryAfter);
-  // Only its facts tell a wrong request from a failure that the program has stated.
+  // Only its facts tell a client error from a failure that the program has stated.
   if (isClientError(facts)) {
     const isSpared =
       !choices.isStated || (choices.isAdaptive && facts.status !== 401 && facts.status !== 403);

@@ -1,6 +1,7 @@
 /**
- * Reads what one error says, without its causes. It goes by shapes, because it imports no SDK, and
- * a minified bundle has lost the names of its classes.
+ * Reads what a single error of a chain says, such as its status and its codes, without following
+ * its causes. It recognizes errors by their fields, because the client imports no SDK, and a
+ * minified bundle has lost the names of its classes.
  */
 
 import { attempt } from "../base/errors.js";

@@ -1,4 +1,7 @@
-/** Makes a text fit for the whole fleet to read: "Reasons" in docs/internals/protocol.md. */
+/**
+ * Removes secrets from an error's text and shortens it, because the whole fleet can read the reason
+ * of a failure. See "Reasons" in docs/internals/protocol.md.
+ */
 
 import { Buffer } from "node:buffer";
 import { TextEncoder } from "node:util";

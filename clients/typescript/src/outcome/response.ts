@@ -37,7 +37,9 @@ export interface ResponseRules {
   readonly view: { readonly classes: { counts(errorClass: string): boolean } };
 }
 
-/** The head of a result that is a response with a status from 400. No getter of the program runs. */
+/**
+ * The head of a result that is a response with a status from 400. No getter of the program runs.
+ */
 export function failedHeadOf(result: object): Head | undefined {
   try {
     if (!("status" in result || "statusCode" in result)) return undefined;
@@ -70,7 +72,7 @@ export function judgeResponse({ status, headers }: Head, { report, view }: Respo
 export function failureOf({ status, headers }: Head): ResultFailure | "ignored" {
   if (attempt(() => isRejectionByProxy({ status, headers }))) return "ignored";
   const retryAfter = attempt(() => parseRetryAfter(header(headers, "retry-after"), header(headers, "date")));
-  // Here, only the program's `isFailure` can have chosen a wrong request.
+  // Here, only the program's `isFailure` can have chosen a client error.
   return { ...describe({ status, headers }), retryAfter, isStated: true };
 }
 

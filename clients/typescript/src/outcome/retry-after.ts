@@ -1,4 +1,4 @@
-/** The time for which a dependency asks to wait. */
+/** Reads `Retry-After`, the time for which a dependency asks its callers to wait. */
 
 import { isText } from "../base/fields.js";
 

@@ -1,4 +1,7 @@
-/** Knex puts the statement with its values before the message of each error of a driver. */
+/**
+ * Finds the SQL statement that Knex puts before the message of a driver's error. The statement
+ * contains the query's values, which must not become part of a reason.
+ */
 
 import { first, isText, stored } from "../base/fields.js";
 

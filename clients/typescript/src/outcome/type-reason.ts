@@ -1,6 +1,6 @@
 /**
- * Makes the default reason of an error, which has no word of its text: "Reasons" in
- * docs/internals/protocol.md.
+ * Builds the default reason of a failure from the error's type and codes. It leaves out the error's
+ * message, which could contain private data. See "Reasons" in docs/internals/protocol.md.
  */
 
 import { first } from "../base/fields.js";

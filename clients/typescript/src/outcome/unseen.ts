@@ -1,4 +1,7 @@
-/** Knows the results whose work the client cannot see to its end, and warns of them. */
+/**
+ * Warns when a guarded function returns a stream or a query that has not run yet. The real work
+ * then happens after the call has ended, so the circuit would never see its failures.
+ */
 
 import type { Log } from "../base/log.js";
 import * as wire from "../base/wire.js";
@@ -49,10 +52,10 @@ export class UnseenWork {
     const key = `${kind} ${type}`;
     if (this.warned.has(key) || this.warned.size >= MAX_WARNINGS) return;
     this.warned.add(key);
-    const [what, advice] = WARNINGS[kind];
+    const [what, consequence] = WARNINGS[kind];
     this.log.write(
       "warn",
-      `a call of ${wire.labelOf(circuit)} has returned ${what} (${type}), so it ${advice}. ` +
+      `a call of ${wire.labelOf(circuit)} has returned ${what} (${type}), so it ${consequence}. ` +
         "The option `warnUnseen: false` turns this warning off",
     );
   }

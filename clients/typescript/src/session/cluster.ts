@@ -13,7 +13,7 @@ import { type Context, randomId } from "./context.js";
 
 export const VERSION = "0.15.0";
 /** From this `spread_ms` on, "Fleets of thousands" in docs/internals/protocol.md applies. */
-const CROWDED_SPREAD = 100;
+const BUSY_NODE_SPREAD = 100;
 
 export class Cluster {
   private readonly instance = randomId();
@@ -141,7 +141,7 @@ export class Cluster {
     if (streamed || !this.context.settings.stream) {
       const spread = pace?.spread_ms ?? 0;
       this.context.pace = pace?.report_ms ?? 0;
-      this.context.extraWait = spread >= CROWDED_SPREAD ? 2 * spread : 0;
+      this.context.extraWait = spread >= BUSY_NODE_SPREAD ? 2 * spread : 0;
     }
     for (const view of views ?? []) {
       const gate = this.gates.get(wire.keyOf(view.name));

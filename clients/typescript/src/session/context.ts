@@ -44,9 +44,9 @@ export class Context implements GateContext, TransportContext {
   cluster = "";
   pace = 0;
   maxShare = 1;
-  /** What each timeout gets in addition. 0 unless the node is crowded. */
+  /** What each timeout gets in addition. 0 unless the node is busy. */
   extraWait = 0;
-  /** After the loss of a crowded node, reports that can wait do so until this time. */
+  /** After the loss of a busy node, reports that can wait do so until this time. */
   reconnectAt = 0;
 
   constructor(
@@ -93,7 +93,7 @@ export class Context implements GateContext, TransportContext {
     return reasonOf(text);
   }
 
-  /** Logs a failed attempt, with advice if it is no passing trouble. */
+  /** Logs a failed attempt, with a hint if the problem will not pass by itself. */
   explain(error: ClusterError): void {
     if (this.alone) return;
     const { code } = Object(error.cause) as { code?: unknown };

@@ -1,4 +1,7 @@
-/** What the two ways to get views have in common. */
+/**
+ * A feed keeps the views of a group of circuits current, and decides when they go offline. This
+ * base class has what is common to `Watcher`, which uses a stream, and `Poller`, which does not.
+ */
 
 import type { Gate } from "../admission/gate.js";
 import type { ClusterError } from "../base/errors.js";
@@ -56,10 +59,10 @@ export abstract class Feed {
     const position = this.gates.push(gate) - 1;
     gate.state.feed = this;
     gate.state.search = {
-      hurry: (now, wait) => search.hurry(now, wait),
+      speedUp: (now, wait) => search.speedUp(now, wait),
       expectsMode: () => search.expects(position),
     };
-    search.hurry(now(), Infinity);
+    search.speedUp(now(), Infinity);
     this.work.notify();
   }
 

@@ -1,8 +1,10 @@
 /**
- * Asks further nodes for the views of a feed whose own node is silent or has no quorum: "A silent
- * node" in docs/internals/protocol.md.
+ * While a feed's own node is silent or has no quorum, this search asks the other nodes for the
+ * feed's views, so that calls need not wait for that node to time out. See "A silent node" in
+ * docs/internals/protocol.md.
  *
- * The requests only read, so a node without a quorum answers them at once, and tells its modes.
+ * The requests only read, so even a node without a quorum answers at once, and tells the forced
+ * modes that it knows.
  */
 
 import type { Gate } from "../admission/gate.js";
@@ -57,7 +59,7 @@ export class NodeSearch {
   }
 
   /** A view is needed within `wait`. */
-  hurry(now: number, wait: number): void {
+  speedUp(now: number, wait: number): void {
     if (this.feed.offlineAt === Infinity) return;
     const longest = now < this.urgentUntil ? this.silence : MAX_SILENCE;
     this.silence = Math.max(Math.min(wait * SILENT_PART, longest), MIN_SILENCE);
@@ -147,7 +149,7 @@ export class NodeSearch {
     else if (error.reason !== "NO_LEADER" || error.status) node.lacksQuorum = false;
     const surveyed = Math.min(...context.nodes.all.map((each) => this.covered(each)));
     gates.forEach(({ state }, index) => {
-      if (first + index < surveyed) state.heard.obey();
+      if (first + index < surveyed) state.lastKnownMode.obey();
       state.changed();
     });
     this.work.notify();

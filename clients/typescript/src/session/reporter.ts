@@ -48,7 +48,7 @@ export class Reporter {
     );
   }
 
-  hurry(gate: Gate, { canWait = false, regular = false }: Urgency = {}): void {
+  flushEarly(gate: Gate, { canWait = false, regular = false }: Urgency = {}): void {
     if (this.due.size === 0 || (this.canWait && !canWait)) this.work.notify();
     this.due.set(gate, regular || !!this.due.get(gate));
     this.canWait &&= canWait;
@@ -189,7 +189,7 @@ export class Reporter {
     }
   }
 
-  /** After the loss of a crowded node, a batch that can wait does so until something cannot. */
+  /** After the loss of a busy node, a batch that can wait does so until something cannot. */
   private async awaitReconnection(): Promise<void> {
     const { context } = this;
     while (clock() < context.reconnectAt && this.canWait && this.flushes === this.flushed && !context.alone) {

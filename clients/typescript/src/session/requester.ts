@@ -1,4 +1,7 @@
-/** Asks for what calls wait for: "Probes" and "Register" in docs/internals/protocol.md. */
+/**
+ * Sends the two requests for which calls can be waiting: the registration of a circuit, and the
+ * request for a permit to probe. See "Register" and "Probes" in docs/internals/protocol.md.
+ */
 
 import type { Gate } from "../admission/gate.js";
 import { Ticket } from "../admission/ticket.js";
@@ -76,7 +79,7 @@ export class Requester {
         await connection.failOver(error, deadline);
       }
     }
-    // A crowded node can need longer than this short time, so it has not failed.
+    // A busy node can need longer than this short time, so it has not failed.
     if (context.extraWait > 0) connection.failures = 0;
     permits.forEach(([gate, permit], index) => {
       this.permits.delete(gate);

@@ -42,7 +42,7 @@ export class Runtime {
   private exitFailed = false;
   private closing: Promise<boolean> | undefined;
   private readonly tasks: Tasks = {
-    report: (gate, urgency) => this.reporter.hurry(gate, urgency),
+    report: (gate, urgency) => this.reporter.flushEarly(gate, urgency),
     reportWithin: (limit) => this.reporter.reportWithin(limit),
     register: (gate) => this.requester.register(gate),
     acquire: (gate) => this.requester.acquire(gate),
@@ -61,7 +61,7 @@ export class Runtime {
   }
 
   private resume(since: number, now: number): void {
-    this.context.log.write("debug", `the process has stood still for ${Math.round(now - since)} ms`);
+    this.context.log.write("debug", `the process was paused for ${Math.round(now - since)} ms`);
     this.context.nodes.forgetAttempts();
     for (const gate of this.gates.values()) gate.onResumed();
     for (const feed of this.feeds) feed.resume(since, now);
@@ -97,12 +97,12 @@ export class Runtime {
 
   private watch(gate: Gate): void {
     if (this.added === 1) this.start();
-    this.feedWithRoom(Infinity).add(gate);
+    this.feedWithCapacity(Infinity).add(gate);
     gate.registration.request(this.context.clock.now());
   }
 
   /** A new feed is offline from `offlineAt` at the latest. */
-  private feedWithRoom(offlineAt: number): Feed {
+  private feedWithCapacity(offlineAt: number): Feed {
     const last = this.feeds.at(-1);
     if (last && last.gates.length < MAX_CIRCUITS) return last;
     const type = this.context.settings.stream ? Watcher : Poller;
@@ -132,7 +132,7 @@ export class Runtime {
     const offlineAt = Math.min(...old.map((feed) => feed.offlineAt));
     const moved = old.flatMap((feed) => feed.retire());
     this.feeds = this.feeds.filter((feed) => !feed.isRetired);
-    for (const gate of moved) if (!gate.isForgotten) this.feedWithRoom(offlineAt).add(gate);
+    for (const gate of moved) if (!gate.isForgotten) this.feedWithCapacity(offlineAt).add(gate);
   }
 
   private start(): void {

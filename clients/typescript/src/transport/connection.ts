@@ -49,7 +49,7 @@ export class Connection {
     const { context } = this;
     if (error.cause instanceof AbandonedError) return this.use(context.nodes.preferred);
     context.explain(error);
-    // If all clients of a crowded node left it during an election, they would overload the next.
+    // If all clients of a busy node left it during an election, they would overload the next.
     const stays =
       context.extraWait > 0 && error.reason === "NO_LEADER" && this.node === context.nodes.streaming;
     if (!stays) this.use(context.nodes.after(this.node));
@@ -238,6 +238,6 @@ async function readAll(response: HttpResponse): Promise<string> {
 
 function decode(text: string): object {
   const value: unknown = JSON.parse(text, (_, field: unknown) => field ?? undefined);
-  if (typeof value !== "object" || value === null) throw new Error("the response is no JSON object");
+  if (typeof value !== "object" || value === null) throw new Error("the response is not a JSON object");
   return value;
 }

@@ -23,7 +23,7 @@ export interface TransportContext {
   readonly alone: boolean;
   /** The time limit of one attempt. */
   readonly attemptTimeout: number;
-  /** The part of `attemptTimeout` that is due to a crowded node. */
+  /** The part of `attemptTimeout` that is due to a busy node. */
   readonly extraWait: number;
   /** When the first request was written, or 0. A connection sets it. */
   startedAt: number;

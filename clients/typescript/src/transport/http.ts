@@ -60,7 +60,7 @@ export class HttpLink {
     this.socket.write(`${head.join("\r\n")}\r\n\r\n${body ?? ""}`);
     for (;;) {
       const [, minor, status] = /^HTTP\/1\.([01]) (\d{3})\b/.exec(await this.line()) ?? [];
-      if (!status) throw new Error("the answer is no HTTP/1.1. If the node uses TLS, set BRAMA_CA");
+      if (!status) throw new Error("the response is not HTTP/1.1. If the node uses TLS, set BRAMA_CA");
       const headers = await this.headers();
       if (minor === "0") headers.set("connection", "close");
       if (status === "204" || status === "304") headers.set("content-length", "0");

@@ -11,10 +11,10 @@ import { type Endpoint, readCredential, type Settings } from "../base/settings.j
 export function checkCredentials(settings: Settings): void {
   const { endpoints, files } = settings;
   if (endpoints.length === 0) return;
-  const advice = "needs an encrypted connection: set BRAMA_CA, or use https://";
-  if (settings.readToken() && !endpoints.every(keepsSecrets)) throw new ConfigError(`a token ${advice}`);
+  const problem = "needs an encrypted connection: set BRAMA_CA, or use https://";
+  if (settings.readToken() && !endpoints.every(keepsSecrets)) throw new ConfigError(`a token ${problem}`);
   if (endpoints.some((endpoint) => endpoint.tls)) readTls(settings);
-  else if (files.cert) throw new ConfigError(`a certificate ${advice}`);
+  else if (files.cert) throw new ConfigError(`a certificate ${problem}`);
 }
 
 /** Reads the PEM files again. Throws a `ConfigError` if they are unusable. */
