@@ -7,10 +7,12 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// This file counts the failures in a row of this process, and begins a hold when they are enough.
-// See "Hold" in docs/internals/mechanisms.md.
+// This file counts the consecutive failures of this process. When they reach the policy's
+// threshold, the gate reports them at once and begins a hold: new calls wait for the cluster's
+// answer, so that no more of them reach the dependency than with a local breaker. Without the
+// cluster, they open the offline breaker instead. See "Hold" in docs/internals/mechanisms.md.
 
-// A run counts the failures in a row of one rule. A success ends all runs.
+// A run counts the consecutive failures of one rule. A success ends all runs.
 type run struct {
 	// Such as "503" or "5xx", or "" for the general rule.
 	rule     string
@@ -30,8 +32,9 @@ func (g *Gate) limitOf(rule string) int {
 	return g.view.holdAfter
 }
 
-// extendRun adds a failure of the item i to its run, and acts if that reaches its limit.
-func (g *Gate) extendRun(i *item, o *outcome.Outcome, sampled bool, now base.Instant) {
+// countConsecutiveFailure adds a failure of the item i to its run, and acts if that reaches its
+// limit.
+func (g *Gate) countConsecutiveFailure(i *item, o *outcome.Outcome, sampled bool, now base.Instant) {
 	v, b := &g.view, g.breaker
 	rule, index := v.ruleOf(o.Class), 0
 	for index < len(g.runs) && g.runs[index].rule != rule {

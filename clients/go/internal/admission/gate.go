@@ -30,7 +30,7 @@ type Gate struct {
 	// The error that each call gets without the lock, until that instant. It is 0 unless open.
 	fastRejection      atomic.Value
 	fastRejectionUntil atomic.Int64
-	// The rejected calls that are not yet added to the field outcomes.
+	// The rejected calls that are not yet added to the buffer.
 	rejections atomic.Uint64
 	// A copy of settledPause that can be read without the lock.
 	lastPause atomic.Pointer[base.Pause]
@@ -54,7 +54,7 @@ type Gate struct {
 	current *grant
 	// quiet equals current while a success only needs to raise successes. Otherwise it is nil.
 	quiet *grant
-	// The successes of quiet that outcomes lacks, and the time of the first.
+	// The successes of quiet that the buffer lacks, and the time of the first.
 	successes      uint64
 	successesSince base.Instant
 	// The most that successes may reach, and the probability that a success is sampled.
@@ -78,8 +78,8 @@ type Gate struct {
 	// The offline breaker, or nil while the view decides.
 	breaker *offlineBreaker
 
-	shadow   shadowBreaker
-	outcomes outcomes
+	shadow shadowBreaker
+	buffer reportBuffer
 	// The kinds of reports that the gate has asked for since its last report.
 	requestedFlushes Urgency
 
@@ -264,15 +264,11 @@ func (g *Gate) refresh(now base.Instant) {
 	if steady && len(g.runs) == 0 && !g.reportNextSuccess && (b == nil || v.offline.Rate == 0) && !g.isFailing(now) {
 		g.quiet = g.current
 	}
-	g.share = 0
-	if g.report.Share != nil {
-		// The node names a share for this circuit, and a maximum for all circuits of the client.
-		g.share = min(*g.report.Share, g.env.Cluster.MaxShare())
-	}
+	g.refreshShare()
 	// The call that reaches EveryCalls must take the general path, which asks for the report.
 	// Otherwise the capacity only keeps the count well below the most that a node accepts.
 	g.successCapacity = maxCount / 4
-	if limit, calls := g.report.EveryCalls, g.outcomes.period.calls.Calls(); limit > calls {
+	if limit, calls := g.report.EveryCalls, g.buffer.period.calls.Calls(); limit > calls {
 		g.successCapacity = limit - calls - 1
 	}
 }

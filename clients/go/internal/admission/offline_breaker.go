@@ -127,25 +127,9 @@ func (g *Gate) refreshBreaker(now base.Instant) {
 	g.breaker.advance(now)
 }
 
-// spares reports whether o is a client error for which no user has a rule.
-func (g *Gate) spares(o *outcome.Outcome) bool {
+// isExemptClientError reports whether o is a client error that no rule of the policy counts.
+func (g *Gate) isExemptClientError(o *outcome.Outcome) bool {
 	return o.Kind == outcome.Failed && o.IsClientError(g.MayBeAdaptive()) && !g.view.hasOwnRule(o.Class)
-}
-
-// endLocalProbe closes the breaker after a successful probe, and opens it again after a failed one.
-func (g *Gate) endLocalProbe(o *outcome.Outcome, isExcused bool, now base.Instant) {
-	if o.Kind == outcome.Failed && !isExcused {
-		until := now.Add(g.view.offline.Open)
-		if g.breaker.inherited {
-			until = g.shadow.retryAt(&g.view.offline, now)
-		}
-		g.breaker.open(outcome.PublicReason(o.ReportedReason()), until)
-		return
-	}
-	g.breaker.close()
-	g.suspended = false
-	// The dependency has recovered, so the failures of earlier calls must not open the circuit.
-	g.beginEpoch(now)
 }
 
 // obey opens the breaker if the suspension is new and names this client.
@@ -223,8 +207,8 @@ func (g *Gate) ResetAlone() {
 func (g *Gate) StatusAlone() (state base.State, calls base.Summary, failures int) {
 	g.update(func(now base.Instant) {
 		g.refresh(now)
-		// A standalone client sends no reports, so all its outcomes add up in outcomes.old.
-		state, calls = g.state, g.outcomes.old.calls.Summary
+		// A standalone client sends no reports, so all its outcomes add up in buffer.old.
+		state, calls = g.state, g.buffer.old.calls.Summary
 		for _, r := range g.runs {
 			failures = max(failures, r.failures)
 		}

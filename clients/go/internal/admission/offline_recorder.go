@@ -7,8 +7,42 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// This file tells the cluster of a recovery that the client has seen without it. See "Offline
-// probes" in docs/internals/mechanisms.md.
+// This file counts the outcomes of calls while the client decides without the cluster. They open
+// and close the offline breaker. A recovery that the client has seen alone is also reported later,
+// because the cluster's circuit would otherwise stay open until the next call. See "Offline
+// breaker" and "Offline probes" in docs/internals/mechanisms.md.
+
+// endOfflineProbe reports whether the call is a probe of the offline breaker. If so, its success
+// closes the breaker, and its failure opens it again.
+func (g *Gate) endOfflineProbe(granted *grant, o *outcome.Outcome, isExempt bool, now base.Instant) bool {
+	b, hasFailed := g.breaker, o.Kind == outcome.Failed && !isExempt
+	// If another probe has replaced this one, its success still counts, but not its failure.
+	if !b.owns(granted) || (hasFailed && b.probe != granted) {
+		return false
+	}
+	if hasFailed {
+		until := now.Add(g.view.offline.Open)
+		if b.inherited {
+			until = g.shadow.retryAt(&g.view.offline, now)
+		}
+		b.open(outcome.PublicReason(o.ReportedReason()), until)
+		return true
+	}
+	b.close()
+	g.suspended = false
+	// The dependency has recovered, so the failures of earlier calls must not open the circuit.
+	g.beginEpoch(now)
+	return true
+}
+
+// feedOfflineWindow opens the offline breaker when the recent calls reach the failure rate.
+func (g *Gate) feedOfflineWindow(k outcome.Kind, now base.Instant) {
+	if b, rules := g.breaker, &g.view.offline; b != nil && b.state == base.StateClosed && rules.Rate > 0 {
+		if b.window.add(k, 1, rules, now); b.window.reachesRate(rules, now) {
+			b.open("too many calls fail", now.Add(rules.Open))
+		}
+	}
+}
 
 // offlineCalls are what a circuit has seen of its dependency while it was offline.
 type offlineCalls struct {
@@ -28,7 +62,7 @@ func (g *Gate) noteOfflineCall(t *Ticket, o *outcome.Outcome) {
 	if r := &g.offlineCalls; o.Kind == outcome.Succeeded && !o.WasSlow && r.probeAt != 0 && r.generation == 0 && r.successes < math.MaxInt32 {
 		r.successes++
 	}
-	if g.env.Alone.Load() || !(isProbe || (o.Kind == outcome.Failed && !g.view.ignores(o.Class) && !g.spares(o))) {
+	if g.env.Alone.Load() || !(isProbe || (o.Kind == outcome.Failed && !g.view.ignores(o.Class) && !g.isExemptClientError(o))) {
 		return
 	}
 	now := base.Now()

@@ -2,13 +2,15 @@ package admission
 
 import (
 	"slices"
+	"time"
 
 	"brama.example/brama.git/clients/go/internal/base"
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// This file keeps the outcomes of one circuit until they are reported. See "Items" in
-// docs/internals/mechanisms.md.
+// This file keeps the outcomes of one circuit until the next report takes them. It sums calls up in
+// items, so that memory and reports stay small however many calls there are. A new item begins only
+// where the cluster must tell outcomes apart. See "Items" in docs/internals/mechanisms.md.
 
 const (
 	MaxItems    = 128
@@ -206,8 +208,8 @@ func (i *item) encode(circuit base.Name, report *base.Reporting, period *item) *
 	return encoded
 }
 
-// outcomes are all that a circuit has not reported. Their size is bounded.
-type outcomes struct {
+// A reportBuffer has all outcomes that a circuit has not reported. Its size is bounded.
+type reportBuffer struct {
 	items []item
 	// The calls of the current generation since the last regular report, for the rates.
 	period item
@@ -216,7 +218,7 @@ type outcomes struct {
 }
 
 // itemFor is the item that takes the next outcome. The pointer is valid until itemFor runs again.
-func (w *outcomes) itemFor(g *grant, k outcome.Kind, rule string, now base.Instant) *item {
+func (w *reportBuffer) itemFor(g *grant, k outcome.Kind, rule string, now base.Instant) *item {
 	if count := len(w.items); count > 0 && g.permit == "" {
 		last := &w.items[count-1]
 		// Once half of the items are in use, failures of different rules share an item.
@@ -237,7 +239,7 @@ func (w *outcomes) itemFor(g *grant, k outcome.Kind, rule string, now base.Insta
 
 // expire makes the items old that began before the given time. They keep their classes and facts,
 // which give their meanings. Those of probes stay: only the node knows if a permit is valid.
-func (w *outcomes) expire(before base.Instant) {
+func (w *reportBuffer) expire(before base.Instant) {
 	if w.period.began != 0 && w.period.began < before {
 		w.period = item{}
 	}
@@ -269,7 +271,7 @@ type TakenItem struct {
 }
 
 // take removes all items. In a regular report, the last of the current generation carries w.period.
-func (w *outcomes) take(circuit base.Name, report *base.Reporting, generation int64, regular bool) []TakenItem {
+func (w *reportBuffer) take(circuit base.Name, report *base.Reporting, generation int64, regular bool) []TakenItem {
 	if len(w.items) == 0 && w.old.isEmpty() && w.period.began == 0 {
 		return nil
 	}
@@ -305,7 +307,7 @@ func (w *outcomes) take(circuit base.Name, report *base.Reporting, generation in
 }
 
 // takeOld removes the old outcomes, as items with generation 0 whose counts the node accepts.
-func (w *outcomes) takeOld() (items []item) {
+func (w *reportBuffer) takeOld() (items []item) {
 	for old := &w.old; !old.isEmpty() && len(items) < MaxOldItems; {
 		part := item{hasSlow: old.hasSlow, lastFailure: outcome.Failure{Reason: old.lastFailure.ReportedReason()}}
 		part.calls, part.results = tally{counts: old.calls.takeTotals()}, tally{counts: old.results.takeTotals()}
@@ -327,8 +329,79 @@ func (w *outcomes) takeOld() (items []item) {
 }
 
 // ensureCapacityFor ends the last item if it cannot take the facts of this failure.
-func (w *outcomes) ensureCapacityFor(f *outcome.Failure) {
+func (w *reportBuffer) ensureCapacityFor(f *outcome.Failure) {
 	if count := len(w.items); count > 0 && count < maxItemsWithFacts && !w.items[count-1].facts.HasCapacityFor(f) {
 		w.items[count-1].complete = true
 	}
+}
+
+// record adds outcomes to their item, and returns it.
+func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base.Instant) *item {
+	w := &g.buffer
+	// This ends the streak, because its item can move in memory.
+	g.streak.grant = nil
+	if g.isOldProbe(granted) {
+		granted, o = &grant{generation: granted.generation, epoch: g.current.epoch, permit: granted.permit}, &outcome.Outcome{Kind: outcome.Ignored}
+	}
+	// Each switch between late and current calls would begin an item, so late ones share w.old.
+	late := granted.generation != noGeneration && granted.generation < max(g.current.generation, 1)
+	i, rule := &w.old, g.view.ruleOf(o.Class)
+	// A late call keeps its generation if it has a permit, or if the dependency has asked for a
+	// pause.
+	if !g.env.Alone.Load() && granted.epoch == g.current.epoch && (!late || granted.permit != "" || o.RetryAfter > 0) {
+		w.ensureCapacityFor(&o.Failure)
+		i = w.itemFor(granted, o.Kind, rule, now)
+	}
+	i.count(o, count, g.report.Order && i != &w.old)
+	if o.Kind == outcome.Failed {
+		// A streak reads no clock, so its first failure gives the time.
+		i.rule, g.lastFailedAt = rule, now
+		g.keepFailure(i, o)
+	}
+	if granted.permit != "" {
+		g.flushEarly(Urgent)
+	} else if g.hasPeriod(granted) && g.isOrdinary(granted) {
+		if w.period.began == 0 {
+			w.period.began = now
+		}
+		// For a rate, a client error is a good call.
+		if g.isExemptClientError(o) {
+			o = &outcome.Outcome{Kind: outcome.Succeeded, WasSlow: o.WasSlow}
+		}
+		w.period.count(o, count, g.report.Order)
+		if o.Kind <= outcome.Failed && g.watchesRate() {
+			g.recent.add(o.Kind, count, &g.view.offline, now)
+		}
+		if limit := g.report.EveryCalls; limit > 0 && w.period.calls.Calls() >= limit {
+			g.flushEarly(Regular)
+		}
+	}
+	return i
+}
+
+// keepFailure stores the text and the facts of a failure. The item of a standalone client gets no
+// text, because no report would ever take it away.
+func (g *Gate) keepFailure(i *item, o *outcome.Outcome) {
+	g.lastText.Keep(&o.Failure)
+	if !g.env.Settings.Standalone {
+		i.lastFailure = o.Failure
+	}
+	if w := &g.buffer; o.Facts != nil && (i == &w.old || len(w.items) <= maxItemsWithFacts) {
+		i.facts.Add(&o.Failure, o.DurationMs)
+	}
+}
+
+// hasPeriod reports whether the call also counts in buffer.period.
+func (g *Gate) hasPeriod(granted *grant) bool {
+	return granted.generation > 0 && (g.report.Rates || g.report.EveryCalls > 0)
+}
+
+// maxAge is the time after which an outcome must not open the circuit.
+func (g *Gate) maxAge() time.Duration {
+	return max(g.view.offline.Window, 2*g.report.Limit(g.env.Cluster.ReportInterval()))
+}
+
+// oldBefore is the time before which outcomes count in the totals only.
+func (g *Gate) oldBefore(now base.Instant) base.Instant {
+	return max(g.recoveredAt, now.Add(-g.maxAge()))
 }

@@ -15,7 +15,7 @@ import (
 // Each generation begins a new item. To save memory, the text of a failure is cut in all earlier
 // items, and in the old one. That must not change the text that the cluster gets.
 func TestOnlyTheLastItemKeepsALongText(t *testing.T) {
-	var waiting outcomes
+	var waiting reportBuffer
 	long := strings.Repeat("a ", 10_000)
 	for generation := range int64(3) {
 		i := waiting.itemFor(&grant{generation: generation + 1}, outcome.Failed, "", 1)
@@ -33,7 +33,7 @@ func TestOnlyTheLastItemKeepsALongText(t *testing.T) {
 // 20 classes have 2 failures each. The old item must have generation 0 and all 40 failures, but
 // only 16 classes and 16 entries of facts.
 func TestOldOutcomesKeepTheClassesAndFactsThatFitIntoAnItem(t *testing.T) {
-	var waiting outcomes
+	var waiting reportBuffer
 	for round := range 2 * 20 {
 		o := outcome.Outcome{Kind: outcome.Failed, Class: fmt.Sprint(400 + round/2), Facts: &outcome.Facts{}}
 		i := waiting.itemFor(&grant{generation: 1}, o.Kind, "", 1)

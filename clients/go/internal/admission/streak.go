@@ -33,7 +33,7 @@ func (g *Gate) beginStreak(granted *grant, i *item, o *outcome.Outcome) {
 	// A streak asks for no report, so it may count an awaited success only if the failure has
 	// asked.
 	waits := g.reportNextSuccess && !g.report.Failures
-	if g.steady && !g.spares(o) && granted == g.current && !o.WasSlow && !i.complete && !waits && g.view.offline.Rate == 0 {
+	if g.steady && !g.isExemptClientError(o) && granted == g.current && !o.WasSlow && !i.complete && !waits && g.view.offline.Rate == 0 {
 		rule := g.view.ruleOf(o.Class)
 		g.streak, g.quiet = streak{granted, i, o.Class, rule, g.limitOf(rule), min(g.successCapacity, maxStreak)}, nil
 	}
@@ -51,12 +51,12 @@ func (g *Gate) extendStreak(granted *grant, o *outcome.Outcome, draw float64) bo
 		return false
 	}
 	s.capacity--
-	s.item.count(o, 1, report.Order && s.item != &g.outcomes.old)
+	s.item.count(o, 1, report.Order && s.item != &g.buffer.old)
 	if report.Share == nil {
 		s.item.sampled.add(o.Kind, 1)
 	}
 	if g.hasPeriod(granted) {
-		g.outcomes.period.count(o, 1, report.Order)
+		g.buffer.period.count(o, 1, report.Order)
 	}
 	return true
 }
@@ -64,7 +64,7 @@ func (g *Gate) extendStreak(granted *grant, o *outcome.Outcome, draw float64) bo
 // extendStreakRun adds a failure to its run and returns true, unless it needs the general path.
 func (g *Gate) extendStreakRun(o *outcome.Outcome) bool {
 	s := &g.streak
-	if o.RetryAfter > 0 || o.Class != s.class || s.limit == 1 || g.spares(o) || !s.item.facts.HasCapacityFor(&o.Failure) {
+	if o.RetryAfter > 0 || o.Class != s.class || s.limit == 1 || g.isExemptClientError(o) || !s.item.facts.HasCapacityFor(&o.Failure) {
 		return false
 	}
 	index := slices.IndexFunc(g.runs, func(r run) bool { return r.rule == s.rule })

@@ -31,7 +31,7 @@ func (g *Gate) Take(isRegular bool) (items []TakenItem, every time.Duration) {
 	// OnReported must know that this report carries the hold's failures and the ended probes.
 	g.holdSent, g.requestedFlushes = g.holdUntil != base.Never, 0
 	g.probes.onSent()
-	items = g.outcomes.take(g.name, &g.report, g.current.generation, isRegular)
+	items = g.buffer.take(g.name, &g.report, g.current.generation, isRegular)
 	if g.refresh(now); g.report.Load {
 		g.load.addToItems(items, g.share, now)
 	}
@@ -48,11 +48,11 @@ func (g *Gate) Discard() uint64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.settle(base.Now())
-	count := g.outcomes.old.calls.Total()
-	for index := range g.outcomes.items {
-		count += g.outcomes.items[index].calls.Total()
+	count := g.buffer.old.calls.Total()
+	for index := range g.buffer.items {
+		count += g.buffer.items[index].calls.Total()
 	}
-	g.outcomes = outcomes{}
+	g.buffer = reportBuffer{}
 	return count
 }
 
@@ -173,7 +173,7 @@ func (g *Gate) replaceView(v view, now base.Instant) {
 	}
 	if isNew {
 		// Failure rates begin anew in each generation.
-		g.current, g.outcomes.period = &grant{generation: v.generation, epoch: g.current.epoch}, item{}
+		g.current, g.buffer.period = &grant{generation: v.generation, epoch: g.current.epoch}, item{}
 		g.recent, g.probes = window{}, &probes{}
 		if v.admit == base.AdmitAll {
 			g.shadow = shadowBreaker{}
