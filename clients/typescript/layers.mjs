@@ -24,14 +24,15 @@ const LAYERS = {
   api: ["base", "outcome", "admission", "transport", "session"],
 };
 
-/** @param {string} layer @param {string[]} lower */
-function rulesOf(layer, lower) {
-  const folders = ["\\.", ...lower.map((name) => `\\.\\./${name}`)];
+/** @param {string} layer @param {string[]} lower @param {boolean} inSubfolder */
+function rulesOf(layer, lower, inSubfolder) {
+  const [own, top] = inSubfolder ? ["\\.\\.?", "\\.\\./\\.\\."] : ["\\.", "\\.\\."];
+  const folders = [own, ...lower.map((name) => `${top}/${name}`)];
   const modules = layer === "transport" ? THREADS : [...NETWORK, ...THREADS];
   // These patterns also apply to `import type` and to `export .. from`.
   const patterns = [
     {
-      regex: `^(?!node:|(${folders.join("|")})/[\\w-]+\\.js$)`,
+      regex: `^(?!node:|(${folders.join("|")})(/[\\w-]+)+\\.js$)`,
       message: `The layer ${layer} may import only ${[layer, ...lower].join(", ")}. See layers.mjs.`,
     },
     {
@@ -49,7 +50,7 @@ function rulesOf(layer, lower) {
   };
 }
 
-export const layers = Object.entries(LAYERS).map(([layer, lower]) => ({
-  files: [`src/${layer}/**`],
-  rules: rulesOf(layer, lower),
-}));
+export const layers = Object.entries(LAYERS).flatMap(([layer, lower]) => [
+  { files: [`src/${layer}/*`], rules: rulesOf(layer, lower, false) },
+  { files: [`src/${layer}/*/**`], rules: rulesOf(layer, lower, true) },
+]);

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { inspect } from "node:util";
 
-import { Outcomes } from "../src/admission/outcomes.js";
+import { Outcomes } from "../src/admission/recorder/outcomes.js";
 import { Settings } from "../src/base/settings.js";
 import { CircuitBreaker, Client, type Policy } from "../src/index.js";
 import { describeError, parseRetryAfter } from "../src/outcome/failure.js";

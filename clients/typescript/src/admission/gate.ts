@@ -13,7 +13,7 @@ import { Backlog } from "./backlog.js";
 import type { GateContext } from "./context.js";
 import { Nesting } from "./nesting.js";
 import { Permits } from "./permits.js";
-import { Recorder, type Urgency } from "./recorder.js";
+import { Recorder, type Urgency } from "./recorder/recorder.js";
 import { type Declaration, Registration } from "./registration.js";
 import { CircuitState } from "./state.js";
 import type { Ticket } from "./ticket.js";

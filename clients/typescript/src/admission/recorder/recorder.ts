@@ -4,19 +4,19 @@
  * milliseconds. See "When to report", "Sampling" and "Hold" in docs/internals/mechanisms.md.
  */
 
-import type { Outcome } from "../base/hooks.js";
-import type * as wire from "../base/wire.js";
-import type { Failure } from "../outcome/failure.js";
-import { isClientError, isClientErrorClass } from "../outcome/client-errors.js";
-import type { GateContext } from "./context.js";
-import { Load } from "./load.js";
-import type { OfflineBreaker } from "./offline-breaker.js";
-import { OfflineCalls } from "./offline-calls.js";
+import type { Outcome } from "../../base/hooks.js";
+import type * as wire from "../../base/wire.js";
+import type { Failure } from "../../outcome/failure.js";
+import { isClientErrorClass, isClientError } from "../../outcome/client-errors.js";
+import type { GateContext } from "../context.js";
+import { Load } from "../load.js";
+import type { OfflineBreaker } from "../offline-breaker.js";
+import { OfflineCalls } from "./offline-recorder.js";
 import { Item, type Kind, Outcomes, type Taken } from "./outcomes.js";
 import { RateAlarm } from "./rate-alarm.js";
 import { SlowCalls } from "./slow-calls.js";
-import type { CircuitState } from "./state.js";
-import type { Ticket } from "./ticket.js";
+import type { CircuitState } from "../state.js";
+import type { Ticket } from "../ticket.js";
 
 /** A wait or a stall that is shorter than this never causes a timeout to be ignored. */
 const LOST_TIME = 10;

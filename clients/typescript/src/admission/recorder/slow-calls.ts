@@ -3,8 +3,8 @@
  * delay that moment. See "Items" and "Stalls" in docs/internals/mechanisms.md.
  */
 
-import type { Clock } from "../base/clock.js";
-import type { Ticket } from "./ticket.js";
+import type { Clock } from "../../base/clock.js";
+import type { Ticket } from "../ticket.js";
 
 export class SlowCalls {
   private readonly running = new Set<Ticket>();

@@ -4,9 +4,9 @@
  * docs/internals/mechanisms.md.
  */
 
-import type * as wire from "../base/wire.js";
-import { keyOf as keyOfFacts } from "../outcome/facts.js";
-import type { Failure } from "../outcome/failure.js";
+import type * as wire from "../../base/wire.js";
+import { keyOf as keyOfFacts } from "../../outcome/facts.js";
+import type { Failure } from "../../outcome/failure.js";
 
 const MAX_ENTRIES = 16;
 const MAX_DURATION = 2 ** 32 - 1;

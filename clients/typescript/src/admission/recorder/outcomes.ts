@@ -4,10 +4,10 @@
  * docs/internals/mechanisms.md.
  */
 
-import type * as wire from "../base/wire.js";
-import type { Failure } from "../outcome/failure.js";
+import type * as wire from "../../base/wire.js";
+import type { Failure } from "../../outcome/failure.js";
 import { FactCounts } from "./fact-counts.js";
-import type { Reporting } from "./view.js";
+import type { Reporting } from "../view.js";
 
 export const KINDS = ["failures", "successes", "slow", "ignored", "rejected"] as const;
 export type Kind = (typeof KINDS)[number];

@@ -3,9 +3,9 @@
  * to report" in docs/internals/mechanisms.md.
  */
 
-import { later, now as clock } from "../base/time.js";
-import { RateWindow } from "./rate-window.js";
-import type { OfflineRules } from "./view.js";
+import { later, now as clock } from "../../base/time.js";
+import { RateWindow } from "../rate-window.js";
+import type { OfflineRules } from "../view.js";
 
 /** The least time between two such reports, in milliseconds. */
 const GAP = 100;

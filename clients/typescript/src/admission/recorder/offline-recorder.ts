@@ -3,9 +3,9 @@
  * in docs/internals/mechanisms.md.
  */
 
-import type * as wire from "../base/wire.js";
+import type * as wire from "../../base/wire.js";
 import type { Taken } from "./outcomes.js";
-import type { View } from "./view.js";
+import type { View } from "../view.js";
 
 const MAX_SUCCESSES = 2 ** 31 - 1;
 
