@@ -29,7 +29,9 @@ import type { Runtime } from "./session/runtime.js";
 export interface CircuitOptions<Args extends unknown[] = []> extends FailureOptions {
   /** Circuits of the same name in different scopes are different circuits. */
   scope?: string | undefined;
-  /** If the client's `service` is stated, its newest process also sets this for an existing circuit. */
+  /**
+   * If the client's `service` is stated, its newest process also sets this for an existing circuit.
+   */
   policy?: Policy | undefined;
   /**
    * `false`: an existing circuit keeps its policy. `true`: it gets this one, even if the service is
@@ -213,7 +215,7 @@ export class Circuit {
           condition: this.state !== "closed" ? "down" : gate.state.failureCount > 0 ? "failing" : "healthy",
           replicated_condition: this.state === "closed" ? "healthy" : "down",
           failure_count: gate.state.failureCount,
-          totals: gate.recorder.outcomes.counts,
+          totals: gate.recorder.buffer.counts,
         }
       : await this.#request("");
     const { successes = 0, failures = 0, ignored = 0, rejected = 0 } = data.totals ?? {};

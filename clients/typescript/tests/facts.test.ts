@@ -157,7 +157,7 @@ test("old outcomes keep their classes and facts, within the limits of an item", 
     itemsOf(async (circuit) => {
       for (const errors of rounds) {
         for (const fields of errors) await circuit.call(() => Promise.reject(error(fields))).catch(String);
-        circuit.gate.recorder.outcomes.expire(Infinity);
+        circuit.gate.recorder.buffer.expire(Infinity);
       }
     });
   const missing = { status: 404, code: "missing" };

@@ -6,7 +6,6 @@ import { join } from "node:path";
 import { test } from "node:test";
 import { inspect } from "node:util";
 
-import { Outcomes } from "../src/admission/recorder/outcomes.js";
 import { Settings } from "../src/base/settings.js";
 import { CircuitBreaker, Client, type Policy } from "../src/index.js";
 import { describeError, parseRetryAfter } from "../src/outcome/failure.js";
@@ -101,10 +100,11 @@ test("an error gives the reason, the class and the time to retry", () => {
 });
 
 test("a failure prepares its reason only when that is read, or its large text has to wait", () => {
-  const outcomes = new Outcomes();
+  const { buffer } = new Client({ standalone: true }).circuit("large").gate.recorder;
+  assert(buffer.isIdle);
   const failures = [1, 1, 2].map((generation) => {
     const failure = describeError(new Error(`token=SECRET ${"x ".repeat(100_000)}`));
-    outcomes.itemFor(generation, "", undefined, 0).add("failures", failure, false);
+    buffer.itemFor(generation, "", undefined, 0).add("failures", failure, false);
     return failure;
   });
   // The first is replaced, and the last is in the item that still gets outcomes.
@@ -113,5 +113,5 @@ test("a failure prepares its reason only when that is read, or its large text ha
     [true, false, true],
   );
   for (const { reason } of failures) assert.match(reason, /^Error: token=\*\*\* x/);
-  assert(!outcomes.isIdle && new Outcomes().isIdle);
+  assert.equal(buffer.isIdle, false);
 });

@@ -13,7 +13,8 @@ import { Backlog } from "./backlog.js";
 import type { GateContext } from "./context.js";
 import { Nesting } from "./nesting.js";
 import { Permits } from "./permits.js";
-import { Recorder, type Urgency } from "./recorder/recorder.js";
+import { Recorder } from "./recorder/recorder.js";
+import type { Urgency } from "./recorder/report-buffer.js";
 import { type Declaration, Registration } from "./registration.js";
 import { CircuitState } from "./state.js";
 import type { Ticket } from "./ticket.js";
@@ -195,7 +196,7 @@ export class Gate {
   /** Forgets the revisions and generations of a cluster that another one has replaced. */
   onNewCluster(): void {
     // The waiting outcomes count only in the new cluster's totals.
-    this.recorder.outcomes.expire(Infinity);
+    this.recorder.buffer.expire(Infinity);
     this.recorder.offline.clear();
     this.state.onNewCluster();
     this.registration.onNewCluster();

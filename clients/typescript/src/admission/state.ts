@@ -12,13 +12,14 @@ import { explain, type RejectionCause, type State } from "../base/errors.js";
 import { Signal } from "../base/time.js";
 import type * as wire from "../base/wire.js";
 import type { Failure } from "../outcome/failure.js";
-import { RetryDelay } from "./retry-delay.js";
+import { isWrongClass, isWrongRequest } from "../outcome/wrong-requests.js";
 import type { GateContext } from "./context.js";
 import { LastKnownMode } from "./last-known-mode.js";
 import { OfflineBreaker } from "./offline-breaker.js";
-import { ShadowBreaker } from "./shadow-breaker.js";
 import { Probes } from "./probes.js";
 import { Rejections } from "./rejection-log.js";
+import { RetryDelay } from "./retry-delay.js";
+import { ShadowBreaker } from "./shadow-breaker.js";
 import type { Throttle } from "./throttle.js";
 import { Unanswered } from "./unanswered.js";
 import { Reporting, type Shedding, type View } from "./view.js";
@@ -76,6 +77,8 @@ export class CircuitState {
   /** The hold is overdue at `until`. `sent` says that the report of its failures is on its way. */
   hold: { until: number; reason: string; sent: boolean } | undefined;
   suspended = false;
+  /** When a probe of the offline breaker last succeeded. Earlier failures are out of date. */
+  recoveredAt = -Infinity;
   /** The last failure of this process and its time, for the log. */
   lastFailure: Failure | undefined;
   lastFailedAt = -Infinity;
@@ -109,6 +112,12 @@ export class CircuitState {
   /** When the silence of a stop has lasted long enough that observers are told "half_open". */
   get silentAt(): number {
     return (this.silentSince ?? Infinity) + (this.stop?.retryAfter ?? Infinity);
+  }
+
+  /** Whether the failure is a client error that no rule of the policy counts. */
+  isExemptClientError({ errorClass, facts, retryAfter }: Failure): boolean {
+    const isWrong = facts ? isWrongRequest(facts) : this.isAdaptive && isWrongClass(errorClass);
+    return isWrong && !retryAfter && !this.view.classes.counts(errorClass);
   }
 
   /** The throttle, while it decides about the calls. */

@@ -1,8 +1,8 @@
 /** Reports outcomes exactly once: "Report" in docs/internals/protocol.md. */
 
 import type { Gate } from "../admission/gate.js";
-import { KINDS, type Taken } from "../admission/recorder/outcomes.js";
-import type { Urgency } from "../admission/recorder/recorder.js";
+import { KINDS } from "../admission/recorder/outcomes.js";
+import type { Taken, Urgency } from "../admission/recorder/report-buffer.js";
 import { asClusterError, messageOf } from "../base/errors.js";
 import { awaited, between, now as clock, Signal } from "../base/time.js";
 import type * as wire from "../base/wire.js";
@@ -44,7 +44,7 @@ export class Reporter {
   get hasWork(): boolean {
     return (
       this.sending.length > 0 ||
-      this.allGates().some(({ recorder }) => !recorder.outcomes.isEmpty || recorder.offline.isDue)
+      this.allGates().some(({ recorder }) => !recorder.buffer.isEmpty || recorder.offline.isDue)
     );
   }
 
@@ -56,7 +56,7 @@ export class Reporter {
 
   /** Takes over the last outcomes of a gate that the client forgets. */
   adopt(gate: Gate): void {
-    if (!gate.recorder.outcomes.isIdle) this.leaving.add(gate);
+    if (!gate.recorder.buffer.isIdle) this.leaving.add(gate);
   }
 
   reportWithin(limit: number): void {
@@ -95,7 +95,7 @@ export class Reporter {
     let count = countOf(this.sending);
     this.sending = [];
     for (const { name, recorder } of this.allGates()) {
-      while (!recorder.outcomes.isEmpty) count += countOf(recorder.take(name, true).map(({ item }) => item));
+      while (!recorder.buffer.isEmpty) count += countOf(recorder.take(name, true).map(({ item }) => item));
     }
     if (count === 0) return;
     context.dropped += count;
@@ -143,9 +143,9 @@ export class Reporter {
     if (this.canWait && !flushing && now < this.context.reconnectAt) return this.context.reconnectAt - now;
     if (flushing || now >= this.regularAt) {
       let interval = this.context.reportInterval;
-      for (const gate of this.leaving) if (gate.recorder.outcomes.isIdle) this.leaving.delete(gate);
+      for (const gate of this.leaving) if (gate.recorder.buffer.isIdle) this.leaving.delete(gate);
       for (const gate of this.allGates()) {
-        if (this.due.has(gate) || !gate.recorder.outcomes.isIdle || gate.state.unanswered.hasCalls)
+        if (this.due.has(gate) || !gate.recorder.buffer.isIdle || gate.state.unanswered.hasCalls)
           this.due.set(gate, true);
         interval = Math.min(interval, gate.state.report.every);
       }
@@ -231,7 +231,7 @@ function take(due: Map<Gate, boolean>): Batch {
 function age(batch: Batch, now: number): void {
   for (const [gate, taken] of batch) {
     for (const { began, item } of taken) {
-      if (began < gate.recorder.oldBefore(now) && !item.permit_id) item.generation = 0;
+      if (began < gate.recorder.buffer.oldBefore(now) && !item.permit_id) item.generation = 0;
     }
   }
 }

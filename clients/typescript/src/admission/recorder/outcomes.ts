@@ -1,26 +1,21 @@
 /**
- * The outcomes of one circuit that wait for their report. The calls since the last regular report
- * are the period, which fills the field `sample`. See "Items" and "Sampling" in
- * docs/internals/mechanisms.md.
+ * Sums calls up in items, the units of a report, so that a report stays small however many calls it
+ * covers. An item keeps enough about the order of its calls that the cluster decides as if it had
+ * got them one by one. See "Items" in docs/internals/mechanisms.md.
  */
 
 import type * as wire from "../../base/wire.js";
 import type { Failure } from "../../outcome/failure.js";
-import { FactCounts } from "./fact-counts.js";
+import type { FactCounts } from "./fact-counts.js";
 import type { Reporting } from "../view.js";
 
 export const KINDS = ["failures", "successes", "slow", "ignored", "rejected"] as const;
 export type Kind = (typeof KINDS)[number];
 
-const MAX_ITEMS = 128;
 const MAX_CLASSES = 16;
 const MAX_STATUSES = 16;
 /** A longer order is left out of the report. The cluster then estimates it. */
 const MAX_RUNS = 256;
-/** The most bytes of facts in all items of a circuit, so that they still fit into one request. */
-const MAX_FACTS = 200_000;
-/** At this many calls, `old` begins anew. A node accepts counts up to twice as high. */
-const FULL = 500_000_000;
 
 /** Sums up a sequence of calls: their counts, their failures by class, and their order. */
 export class Tally {
@@ -183,129 +178,6 @@ export class Item {
   }
 }
 
-/** The items of one circuit, in their order. */
-export class Outcomes {
-  /** The calls of the current generation since the last regular report. */
-  period = new Item(0);
-  private items: Item[] = [];
-  /** The item that `old` returns. It has generation 0. */
-  private totals = new Item(0);
-  /** Earlier items of `old` that have reached `FULL`, and wait for their report. */
-  private readonly full: Item[] = [];
-
-  /** The item for outcomes that count only in the totals. It holds only sums, so it stays small. */
-  get old(): Item {
-    if (this.totals.size >= FULL) {
-      this.full.push(this.totals);
-      this.totals = new Item(0);
-    }
-    return this.totals;
-  }
-
-  get isEmpty(): boolean {
-    return this.items.length + this.full.length === 0 && this.totals.isEmpty;
-  }
-
-  /** Whether a regular report would find nothing. */
-  get isIdle(): boolean {
-    return this.isEmpty && this.period.began === Infinity;
-  }
-
-  /** The counts of all that waits, by kind. */
-  get counts(): wire.Counts {
-    const all = [...this.full, this.totals, ...this.items];
-    return withoutZeros(
-      Object.fromEntries(KINDS.map((kind) => [kind, all.reduce((sum, item) => sum + item.summary[kind], 0)])),
-    );
-  }
-
-  /** The item that takes the next outcome. If too many items wait, that is `old`. */
-  itemFor(
-    generation: number | undefined,
-    permit: string,
-    rule: string | undefined,
-    now: number,
-    failure?: Failure,
-  ): Item {
-    const { items } = this;
-    const last = items.length > 0 ? items[items.length - 1] : undefined;
-    if (last && !permit && !last.complete && last.generation === generation) {
-      const hasRule = rule === undefined || (last.rule ?? rule) === rule;
-      const hasCapacity = !failure || !last.facts || last.facts.fits(failure);
-      // When half of the items are used, failures of different rules share an item.
-      if ((hasRule && hasCapacity) || items.length >= MAX_ITEMS / 2) return last;
-    }
-    if (items.length >= MAX_ITEMS) return this.old;
-    last?.shorten();
-    const item = new Item(generation, now, permit);
-    items.push(item);
-    return item;
-  }
-
-  addFacts(item: Item, failure: Failure, duration: number | undefined): void {
-    (item.facts ??= new FactCounts()).add(failure, duration, () => this.hasCapacityForFacts());
-  }
-
-  /**
-   * Moves the items that began before this time to `old`. They keep their classes and facts, which
-   * give their meanings. Those of probes stay: only the cluster knows if a permit still counts.
-   */
-  expire(before: number): void {
-    if (this.period.began < before) this.period = new Item(0);
-    if ((this.items[0]?.began ?? Infinity) >= before) return;
-    const isOld = (item: Item): boolean => item.began < before && !item.permit;
-    for (const item of this.items.filter(isOld)) {
-      const { old } = this;
-      old.summary.addTotals(item.summary);
-      old.results.addTotals(item.results);
-      if (item.facts)
-        (old.facts ??= new FactCounts()).addAll(item.facts, (name) => item.results.hasClass(name));
-      for (const [status, count] of item.clientErrors ?? []) old.countClientErrors(status, count);
-      old.hasSlow ||= item.hasSlow;
-      item.shorten();
-      old.failure = item.failure ?? old.failure;
-    }
-    this.items = this.items.filter((item) => !isOld(item));
-  }
-
-  /** Removes the items. In a regular report, the last of this `generation` carries the period. */
-  take(name: wire.Name, report: Reporting, generation: number | undefined, regular: boolean): Taken[] {
-    const { items, period } = this;
-    this.items = [];
-    if (!this.totals.isEmpty) {
-      items.unshift(this.totals);
-      this.totals = new Item(0);
-    }
-    // Only some of the full items go at a time, which bounds the size of a report.
-    items.unshift(...this.full.splice(0, MAX_ITEMS / 4));
-    let withSample: Item | undefined;
-    if (regular && period.began < Infinity) {
-      this.period = new Item(0);
-      if (report.rates) {
-        withSample = items.findLast((item) => item.generation === generation && !item.permit);
-        if (!withSample) items.push((withSample = new Item(generation, period.began)));
-      }
-    }
-    return items.map((item) => {
-      // The other items get an empty `sample`, so that no call counts twice for the rate.
-      const empty = report.rates && item.generation ? new Item(0) : undefined;
-      return { began: item.began, item: item.encode(name, report, item === withSample ? period : empty) };
-    });
-  }
-
-  private hasCapacityForFacts(): boolean {
-    const all = [...this.full, this.totals, ...this.items];
-    return all.reduce((sum, { facts }) => sum + (facts?.bytes ?? 0), 0) < MAX_FACTS;
-  }
-}
-
-/** An item that is ready to be sent. */
-export interface Taken {
-  /** The time of the item's first outcome. */
-  readonly began: number;
-  readonly item: wire.Item;
-}
-
-function withoutZeros(counts: wire.Counts): wire.Counts {
+export function withoutZeros(counts: wire.Counts): wire.Counts {
   return Object.fromEntries(Object.entries(counts).filter(([, count]) => count > 0));
 }

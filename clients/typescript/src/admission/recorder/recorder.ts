@@ -1,22 +1,24 @@
 /**
- * Counts the outcomes of one circuit's calls, and says when to report them. It also acts on this
- * client's own failures: it begins a hold, and opens and closes the offline breaker. Times are in
- * milliseconds. See "When to report", "Sampling" and "Hold" in docs/internals/mechanisms.md.
+ * Takes the outcome of each finished call, and routes it to the other modules of this folder:
+ * `sampler.ts` chooses whether it is reported at once, `report-buffer.ts` keeps it for its report,
+ * and `consecutive-failures.ts`, `rate-alarm.ts` and `offline-recorder.ts` act on the failures of
+ * this process. Times are in milliseconds. See "When to report" in docs/internals/mechanisms.md.
  */
 
 import type { Outcome } from "../../base/hooks.js";
 import type * as wire from "../../base/wire.js";
 import type { Failure } from "../../outcome/failure.js";
-import { isClientErrorClass, isClientError } from "../../outcome/client-errors.js";
 import type { GateContext } from "../context.js";
 import { Load } from "../load.js";
-import type { OfflineBreaker } from "../offline-breaker.js";
-import { OfflineCalls } from "./offline-recorder.js";
-import { Item, type Kind, Outcomes, type Taken } from "./outcomes.js";
-import { RateAlarm } from "./rate-alarm.js";
-import { SlowCalls } from "./slow-calls.js";
 import type { CircuitState } from "../state.js";
 import type { Ticket } from "../ticket.js";
+import { countConsecutiveFailure } from "./consecutive-failures.js";
+import { OfflineRecorder } from "./offline-recorder.js";
+import { Item } from "./outcomes.js";
+import { RateAlarm } from "./rate-alarm.js";
+import { ReportBuffer, type Taken, type Urgency } from "./report-buffer.js";
+import { isSampled } from "./sampler.js";
+import { SlowCalls } from "./slow-calls.js";
 
 /** A wait or a stall that is shorter than this never causes a timeout to be ignored. */
 const LOST_TIME = 10;
@@ -30,18 +32,10 @@ const MAX_UNRUN_PROBES = 3;
 
 const CLOSED = "the client is closed";
 
-/** Describes a report that the recorder wants sent now. */
-export interface Urgency {
-  /** Only sampled calls cause the report, so a busy node may delay it for a moment. */
-  readonly canWait?: boolean;
-  /** The report counts as a regular one. The cluster computes failure rates only from those. */
-  readonly regular?: boolean;
-}
-
 export class Recorder {
-  readonly outcomes = new Outcomes();
+  readonly buffer: ReportBuffer;
   readonly load = new Load();
-  readonly offline = new OfflineCalls();
+  readonly offline: OfflineRecorder;
   /** Whether the next success causes an early report. */
   reportNextSuccess = false;
   /** The calls that have succeeded in this process. */
@@ -50,8 +44,6 @@ export class Recorder {
   running = 0;
   /** The probes in a row that have returned a query which has not run. */
   private unrunProbes = 0;
-  /** When a probe of the offline breaker last succeeded. Earlier failures are out of date. */
-  private recoveredAt = -Infinity;
   private readonly slowCalls: SlowCalls;
   private readonly rateAlarm = new RateAlarm(() => this.flushEarly({ regular: true }));
 
@@ -61,6 +53,8 @@ export class Recorder {
     /** Asks the client's background task to send this circuit's outcomes now. */
     private readonly flushEarly: (urgency?: Urgency) => void,
   ) {
+    this.buffer = new ReportBuffer(context, state, flushEarly);
+    this.offline = new OfflineRecorder(state);
     this.slowCalls = new SlowCalls(context.clock, (ticket, now) => this.countSlow(ticket, now));
   }
 
@@ -94,7 +88,7 @@ export class Recorder {
   }
 
   countRejection(): void {
-    this.outcomes.old.summary.rejected++;
+    this.buffer.old.summary.rejected++;
     // A closed client sends no more reports, so it counts the outcome as lost.
     if (this.context.closed) this.context.drop(1, CLOSED);
   }
@@ -114,14 +108,14 @@ export class Recorder {
     else state.unanswered.onAnswer(ticket);
     this.load.end(ticket, outcome);
     if (context.closed) context.drop(1, CLOSED);
-    this.outcomes.expire(this.oldBefore(now));
+    this.buffer.expireOld(now);
     this.slowCalls.remove(ticket, now);
     const ignored = failure ? this.ignores(ticket, failure) : outcome === "ignored";
-    // Only a probe has `ticket.probes`. It is ignored if the process stood still while it ran.
+    // Only a probe has `ticket.probes`. It is ignored if the process paused while it ran.
     if (ignored || (ticket.probes && this.wasInterrupted(ticket))) {
       // An ignored probe of the offline breaker has shown nothing, so the next call may probe.
       if (state.breaker?.probe === ticket) state.breaker.probe = undefined;
-      if (!ticket.wasSlow) this.record(ticket, "ignored", now);
+      if (!ticket.wasSlow) this.buffer.record(ticket, "ignored", now);
       return "ignored";
     }
     // A slow probe with a permit was reported when it became slow, so its end does not count.
@@ -133,22 +127,15 @@ export class Recorder {
     return failure ? "failure" : "success";
   }
 
-  /** Returns the time before which outcomes are too old to change the circuit's state. */
-  oldBefore(now: number): number {
-    const { view, report } = this.state;
-    const age = Math.max(view.offline.window, 2 * Math.min(this.context.reportInterval, report.every));
-    return Math.max(this.recoveredAt, this.context.clock.stalls.resumedAt, now - age);
-  }
-
   /** Removes the outcomes for a report. */
   take(name: wire.Name, regular: boolean): Taken[] {
-    const { state, outcomes } = this;
-    outcomes.expire(this.oldBefore(this.context.clock.now()));
+    const { state, buffer } = this;
+    buffer.expireOld(this.context.clock.now());
     // The answer to this report ends the hold, and the wait for the ended probes.
     if (state.hold) state.hold.sent = true;
     state.probes.onSent();
     if (state.lastFailure?.isLarge) state.lastFailure.prepare();
-    const taken = outcomes.take(name, state.report, state.view.generation, regular);
+    const taken = buffer.take(name, regular);
     taken.unshift(...this.offline.take(name, this.context.clock.now()));
     if (state.report.load) {
       const share = Math.min(state.report.share ?? 0, this.context.maxShare);
@@ -161,13 +148,13 @@ export class Recorder {
 
   /** Takes an answer of the cluster, which can make the report of offline probes due. */
   onOnline(): void {
-    this.offline.onOnline(this.state.view);
+    this.offline.onOnline();
     if (this.offline.isDue) this.flushEarly();
   }
 
   /** Forgets the calls that count for a failure rate. */
   forgetCalls(): void {
-    this.outcomes.period = new Item(0);
+    this.buffer.period = new Item(0);
     this.rateAlarm.clear();
   }
 
@@ -180,26 +167,18 @@ export class Recorder {
     return isTimeout && (exceeds(ticket.waited, WAIT_PART) || exceeds(lost, STALL_PART));
   }
 
-  /** Whether the process has paused during the call, which then says nothing. */
+  /** Whether the process has paused during the call, whose outcome then proves nothing. */
   private wasInterrupted(ticket: Ticket): boolean {
     return ticket.began < this.context.clock.stalls.resumedAt;
   }
 
-  /** Whether it is a client error for which no user has a rule. */
-  private isSpared({ errorClass, facts, retryAfter }: Failure): boolean {
-    const isWrong = facts ? isClientError(facts) : this.state.isAdaptive && isClientErrorClass(errorClass);
-    return isWrong && !retryAfter && !this.state.view.classes.counts(errorClass);
-  }
-
   /** Counts a success or a failure, and asks for an early report if the view wants one. */
   private countResult(ticket: Ticket, failure: Failure | undefined, now: number): void {
-    const { state } = this;
+    const { state, context } = this;
     const { report, view } = state;
     const kind = failure ? "failures" : "successes";
-    // Without a `report.share`, all calls count as sampled.
-    const share = Math.min(report.share ?? 0, this.context.maxShare) * (failure ? report.failureFactor : 1);
-    const sampled = report.share === undefined || ticket.permit !== "" || Math.random() < share;
-    const item = this.record(ticket, kind, now, failure);
+    const sampled = isSampled(report, context.maxShare, ticket, !!failure);
+    const item = this.buffer.record(ticket, kind, now, failure);
     if (sampled) item.sampled.add(kind, 1);
     if (ticket.clientError) item.countClientErrors(ticket.clientError, 1);
     this.unrunProbes = 0;
@@ -207,28 +186,16 @@ export class Recorder {
       state.lastFailure = failure;
       state.lastFailedAt = now;
       // With a cluster, the next report lets go of a large text.
-      if (this.context.alone && failure.isLarge) failure.prepare();
+      if (context.alone && failure.isLarge) failure.prepare();
     }
     // An item states only the time to retry of its last failure, so nothing may follow this one.
     if (failure?.retryAfter && report.retryAfter) {
       item.complete = true;
       this.flushEarly();
     }
-    const breaker = state.offlineBreaker(now);
-    // A client error neither extends a run nor ends one.
-    const counted = failure && this.isSpared(failure) ? undefined : failure;
-    if (counted) state.shadow.add(1, true, view.offline, now);
-    else if (!failure) state.shadow.close();
-    if (this.offline.isDue || (breaker && !state.suspended && state.isCutOff(now))) {
-      if (counted) this.offline.onFailure(now);
-      else if (!failure && ticket.probes && ticket.probes === breaker?.probes)
-        this.offline.probeBegan = ticket.began;
-      if (!failure && !ticket.wasSlow) this.offline.onSuccess();
-    }
-    // If another probe has replaced this one, its success still counts, but not its failure.
-    if (breaker && (counted ? breaker.probe === ticket : breaker.probes === ticket.probes)) {
-      this.endOfflineProbe(breaker, counted, now);
-    }
+    // A client error neither counts as a consecutive failure, nor ends those.
+    const counted = failure && state.isExemptClientError(failure) ? undefined : failure;
+    this.offline.count(ticket, !failure, counted, now);
     // The rest is for ordinary calls of the current generation, or without a view.
     const current = ticket.generation === view.generation && ticket.cluster === state.cluster;
     if (ticket.permit || !(current || ticket.generation === undefined) || this.wasInterrupted(ticket)) return;
@@ -239,100 +206,20 @@ export class Recorder {
       // The cluster must learn at once when the failures end. Otherwise sampling tells it.
       this.reportNextSuccess ||= report.failures && report.share === undefined;
       if (!counted) return;
-      this.extendRun(item, failure, sampled, now);
+      if (countConsecutiveFailure(context, state, item, failure, sampled, now)) this.flushEarly();
     } else {
       this.reportNextSuccess = false;
       if (state.runs.size > 0) state.runs.clear();
     }
     if (!view.offline.rate) return;
-    if (report.rates && current && !this.context.alone) this.rateAlarm.add(!!failure, view.offline, now);
-    if (breaker?.state === "closed" && breaker.window.add(!!failure, view.offline, now)) {
-      breaker.enter("open", failure?.reason ?? "too many calls fail", now + view.offline.open);
-    }
-  }
-
-  /** Adds a failure to its run. A full run opens the offline breaker, or begins a hold. */
-  private extendRun(item: Item, failure: Failure, sampled: boolean, now: number): void {
-    const { state } = this;
-    const { view, breaker, runs } = state;
-    const { settings } = this.context;
-    const rule = (item.rule = view.classes.ruleOf(failure.errorClass));
-    const run = runs.get(rule) ?? { began: now, failures: 0, unsampled: 0 };
-    runs.set(rule, run);
-    run.failures++;
-    if (!sampled) run.unsampled++;
-    const limit = view.classes.get(rule)?.holdAfter ?? (breaker ? view.offline.failures : view.holdAfter);
-    if (run.failures < limit || state.lastKnownMode.forcing(now)) return;
-    if (breaker) {
-      if (breaker.state === "closed") breaker.enter("open", failure.reason, now + view.offline.open);
-    } else if (!state.hold) {
-      // Failures that come this fast are no coincidence, so all of them count as sampled.
-      if (now - run.began <= limit * state.report.burst) item.sampled.add("failures", run.unsampled);
-      this.flushEarly();
-      // A program that allows all calls without the cluster gets no hold.
-      if (settings.onUnreachable === "allow") return runs.clear();
-      state.hold = { until: now + settings.acquireTimeout, reason: failure.reason, sent: false };
-      state.shadow.open(view.offline, now);
-    }
-  }
-
-  /** Closes the offline breaker after its probe has succeeded, or else opens it again. */
-  private endOfflineProbe(breaker: OfflineBreaker, failure: Failure | undefined, now: number): void {
-    const { state } = this;
-    if (failure) {
-      const rules = state.view.offline;
-      const until = breaker.inherited ? state.shadow.retryAt(rules, now) : now + rules.open;
-      breaker.enter("open", failure.reason, until);
-    } else {
-      breaker.enter("closed");
-      state.runs.clear();
-      state.suspended = false;
-      this.recoveredAt = now;
-    }
-  }
-
-  /** Adds an outcome to the item to which it belongs, and returns that item. */
-  private record(ticket: Ticket, kind: Kind, now: number, failure?: Failure): Item {
-    const { context, outcomes } = this;
-    const { view, report } = this.state;
-    const { permit, wasSlow } = ticket;
-    // The generations of a cluster that another one has replaced mean nothing to the new one.
-    const foreign = ticket.cluster !== "" && ticket.cluster !== context.cluster;
-    const generation = foreign || (!permit && this.wasInterrupted(ticket)) ? 0 : ticket.generation;
-    // Each switch between late and current calls would begin an item, so late ones share `old`.
-    // Probes with a permit and failures with a time to retry keep their generation.
-    const late = generation !== undefined && generation < (view.generation ?? 1);
-    const item =
-      context.alone || (late && !permit && !(generation && failure?.retryAfter))
-        ? outcomes.old
-        : outcomes.itemFor(
-            generation,
-            permit,
-            failure && view.classes.ruleOf(failure.errorClass),
-            now,
-            failure,
-          );
-    item.add(kind, failure, wasSlow);
-    if (failure?.facts) outcomes.addFacts(item, failure, report.load ? now - ticket.began : undefined);
-    // The item is never sent, and would keep the error's text in memory for ever.
-    if (context.alone) item.failure = undefined;
-    if (permit) {
-      this.flushEarly();
-    } else if (report.needsPeriod && generation && generation === view.generation) {
-      const { period } = outcomes;
-      // For a rate, a client error is a good call.
-      if (failure && this.isSpared(failure)) period.add("successes", undefined, wasSlow);
-      else period.add(kind, failure, wasSlow);
-      period.began = Math.min(period.began, now);
-      if (period.summary.calls >= report.everyCalls) this.flushEarly({ regular: true });
-    }
-    return item;
+    if (report.rates && current && !context.alone) this.rateAlarm.add(!!failure, view.offline, now);
+    this.offline.feedWindow(failure, now);
   }
 
   private countSlow(ticket: Ticket, now: number): void {
     if (ticket.permit && this.wasInterrupted(ticket)) return;
-    this.outcomes.expire(this.oldBefore(now));
-    this.record(ticket, "slow", now);
+    this.buffer.expireOld(now);
+    this.buffer.record(ticket, "slow", now);
     ticket.wasSlow = true;
     if (this.state.report.slowCalls) this.flushEarly();
   }
