@@ -7,6 +7,8 @@ import { join } from "node:path";
 import { before, test } from "node:test";
 import { promisify } from "node:util";
 
+import { build } from "esbuild";
+
 import { VERSION } from "../src/session/cluster.js";
 import { Cluster, readme, temporaryFolder } from "./support.js";
 
@@ -117,29 +119,33 @@ test("npm installs the package from a git URL", async () => {
       string,
       unknown
     >;
-    return [
-      name,
-      version,
-      exports,
-      engines,
-      dependencies,
-      read("dist/node/circuit.d.ts"),
-      read("dist/module/index.js"),
-    ];
+    return [name, version, exports, engines, dependencies, read("dist/circuit.d.ts"), read("dist/index.js")];
   });
   assert.deepEqual(fromGit, fromTarball);
 });
 
-test("require, import and bundlers get the same exports", async () => {
+test("require and import get the same exports", async () => {
   const code = `
     const required = require("brama-client");
-    Promise.all([import("brama-client"), import("./node_modules/brama-client/dist/module/index.js")]).then(
-      ([imported, bundled]) => {
-        const names = Object.keys(required).sort();
-        console.log(names.every((name) => imported[name] === required[name]), names.join() === Object.keys(bundled).join());
-      },
-    );`;
-  assert.equal(await runProgram("exports.cjs", code), "true true\n");
+    import("brama-client").then((imported) => {
+      const names = Object.keys(required);
+      console.log(names.includes("Client") && names.every((name) => imported[name] === required[name]));
+    });`;
+  assert.equal(await runProgram("exports.cjs", code), "true\n");
+});
+
+test("a bundle runs as CommonJS, and with the banner of the reference as an ES module", async () => {
+  const contents = `
+    import { Client } from "brama-client";
+    new Client({ standalone: true }).circuit("bundled").call(() => console.log("called"));`;
+  const options = { stdin: { contents, resolveDir: folder }, bundle: true, platform: "node" } as const;
+  const js = `import { createRequire } from "node:module"; const require = createRequire(import.meta.url);`;
+  assert(readFileSync(join(source, "REFERENCE.md"), "utf8").includes(js));
+  await build({ ...options, outfile: join(folder, "bundle.cjs") });
+  await build({ ...options, outfile: join(folder, "bundle.mjs"), format: "esm", banner: { js } });
+  for (const file of ["bundle.cjs", "bundle.mjs"]) {
+    assert.equal(await run(process.execPath, [file]), "called\n");
+  }
 });
 
 test("the declarations type a strict program", async () => {

@@ -2,7 +2,7 @@
 
 import { json } from "node:stream/consumers";
 import { setTimeout } from "node:timers/promises";
-import { CircuitBreaker, RejectedError } from "../../../clients/typescript/dist/node/index.js";
+import { CircuitBreaker, RejectedError } from "../../../clients/typescript/dist/index.js";
 
 const job = await json(process.stdin);
 
