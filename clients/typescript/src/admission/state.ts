@@ -12,7 +12,7 @@ import { explain, type RejectionCause, type State } from "../base/errors.js";
 import { Signal } from "../base/time.js";
 import type * as wire from "../base/wire.js";
 import type { Failure } from "../outcome/failure.js";
-import { isWrongClass, isWrongRequest } from "../outcome/wrong-requests.js";
+import { isClientError, isClientErrorClass } from "../outcome/client-errors.js";
 import type { GateContext } from "./context.js";
 import { LastKnownMode } from "./last-known-mode.js";
 import { OfflineBreaker } from "./offline-breaker.js";
@@ -116,8 +116,8 @@ export class CircuitState {
 
   /** Whether the failure is a client error that no rule of the policy counts. */
   isExemptClientError({ errorClass, facts, retryAfter }: Failure): boolean {
-    const isWrong = facts ? isWrongRequest(facts) : this.isAdaptive && isWrongClass(errorClass);
-    return isWrong && !retryAfter && !this.view.classes.counts(errorClass);
+    const isCallersFault = facts ? isClientError(facts) : this.isAdaptive && isClientErrorClass(errorClass);
+    return isCallersFault && !retryAfter && !this.view.classes.counts(errorClass);
   }
 
   /** The throttle, while it decides about the calls. */

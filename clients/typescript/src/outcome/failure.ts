@@ -146,9 +146,9 @@ function factsOf(
     for (const each of facts.members ?? [facts]) each.retry_after_ms ??= boundRetryAfter(retryAfter);
   // Only its facts tell a client error from a failure that the program has stated.
   if (isClientError(facts)) {
-    const isSpared =
+    const isExempt =
       !choices.isStated || (choices.isAdaptive && facts.status !== 401 && facts.status !== 403);
-    return isSpared ? facts : undefined;
+    return isExempt ? facts : undefined;
   }
   const [only, ...others] = Object.keys(facts);
   if (others.length > 0) return facts;
