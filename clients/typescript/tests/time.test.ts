@@ -62,8 +62,11 @@ test("after an inherited opening, probes follow a breaker of the process", () =>
     const made: number[] = [];
     if (held) shadow.open(rules, 0);
     for (let now = 0, retryAt = 55_000; now < 200_000; now += gap) {
-      shadow.add(1, now >= retryAt, rules, now);
-      if (now < retryAt) continue;
+      if (now < retryAt) {
+        shadow.onRejection(rules, now);
+        continue;
+      }
+      shadow.onFailure(rules, now);
       made.push(now / 1000);
       retryAt = shadow.retryAt(rules, now);
     }

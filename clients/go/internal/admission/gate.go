@@ -102,7 +102,6 @@ type Gate struct {
 	// search is nil if no part of the client fetches views.
 	search        NodeSearch
 	lastKnownMode lastKnownMode
-	offlineCalls  offlineCalls
 
 	// The hold is overdue at holdUntil, which is Never without one. holdSent says that the report
 	// of its failures is on its way.

@@ -78,7 +78,6 @@ func (g *Gate) OnPermitAnswer(life context.Context, asked PermitAnswer) {
 		}
 		if answer != nil {
 			g.unansweredAt = base.Never
-			g.reportOfflineCalls()
 		} else if g.view.admit == base.AdmitAsk {
 			g.unansweredAt = min(g.unansweredAt, asked.AskedAt.Add(g.env.Settings.UnreachableAfter))
 		}

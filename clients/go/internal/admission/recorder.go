@@ -67,9 +67,6 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	if t.slotOwner != nil && o.Kind == outcome.Failed && !g.view.ignores(o.Class) {
 		t.slotOwner.progress.Add(1)
 	}
-	if g.breaker != nil || g.offlineCalls.generation != 0 {
-		g.noteOfflineCall(t, &o)
-	}
 	draw := 0.0
 	if g.share > 0 {
 		draw = rand.Float64()
@@ -133,11 +130,7 @@ func (g *Gate) countResult(t *Ticket, o *outcome.Outcome, draw float64, now base
 		g.flushEarly(Urgent)
 	}
 	isExempt := g.isExemptClientError(o)
-	if isFailure && !isExempt {
-		g.shadow.add(1, true, &g.view.offline, now)
-	} else if !isFailure {
-		g.shadow = shadowBreaker{}
-	}
+	g.feedShadowBreaker(o.Kind, isExempt, now)
 	if g.endOfflineProbe(granted, o, isExempt, now) || !g.isOrdinary(granted) {
 		return nil
 	}

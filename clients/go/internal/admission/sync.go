@@ -40,7 +40,7 @@ func (g *Gate) Take(isRegular bool) (items []TakenItem, every time.Duration) {
 			items = append(items, TakenItem{&base.ReportItem{Name: g.name, Generation: new(int64), Unanswered: calls}, now})
 		}
 	}
-	return append(items, g.offlineCalls.take(g.name, now)...), g.report.Limit(base.Forever)
+	return items, g.report.Limit(base.Forever)
 }
 
 // Discard removes all outcomes, and returns their number.
@@ -125,7 +125,7 @@ func (g *Gate) OnNewCluster() {
 		g.beginEpoch(now)
 		g.view.tag, g.view.revision, g.streamed = "", 0, false
 		g.seen, g.unregistered, g.registerAt, g.lastSuspension = 0, false, 0, 0
-		g.hasFollowed, g.lastKnownMode, g.offlineCalls = false, lastKnownMode{}, offlineCalls{}
+		g.hasFollowed, g.lastKnownMode = false, lastKnownMode{}
 	})
 }
 
@@ -144,11 +144,6 @@ func (g *Gate) OnView(message *base.CircuitView, fromStream bool) {
 		if message.Revision >= g.view.revision {
 			g.replaceView(newView(message, &g.registration, now), now)
 			g.reviewLastKnownMode()
-			// A view does not bring back a circuit that is offline only for lack of answers about
-			// permits.
-			if g.offlineAt != base.Never || now < g.unansweredAt {
-				g.reportOfflineCalls()
-			}
 			g.followAfterRemoval()
 			g.unregistered = g.view.missing() && (g.unregistered || message.Unregistered)
 			if g.unregistered || !g.view.missing() {

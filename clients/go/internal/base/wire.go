@@ -123,19 +123,12 @@ type ReportItem struct {
 	Load         *StatedLoad    `json:"load,omitempty"`
 	Facts        []FailureFacts `json:"facts,omitempty"`
 	ClientErrors map[int]uint64 `json:"client_errors,omitempty"`
-	Offline      *OfflineAges   `json:"offline,omitempty"`
 	Unanswered   *Unanswered    `json:"unanswered,omitempty"`
 }
 
 type Unanswered struct {
 	Running   uint64 `json:"running"`
 	Cancelled uint64 `json:"cancelled"`
-}
-
-type OfflineAges struct {
-	ProbeAgeMs   *int64 `json:"probe_age_ms,omitempty"`
-	FailureAgeMs *int64 `json:"failure_age_ms,omitempty"`
-	Successes    int32  `json:"successes,omitempty"`
 }
 
 type FailureFacts struct {

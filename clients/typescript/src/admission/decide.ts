@@ -327,7 +327,7 @@ function reject(
   gate.recorder.countRejection();
   backOff(gate, now, delay);
   if (cause !== "forced" && cause !== "ramp" && cause !== "shedding" && cause !== "unanswered") {
-    gate.state.shadow.add(1, false, gate.state.view.offline, now);
+    gate.state.shadow.onRejection(gate.state.view.offline, now);
   }
   const retryAfter = delay < Infinity ? Math.max(Math.ceil(delay), 0) : undefined;
   // In an outage each call is rejected, and a stack trace would be most of the cost.

@@ -93,11 +93,9 @@ export class Gate {
     return this.state.view;
   }
 
-  /**
-   * An empty tag always gets the view, which a last known mode and an offline probe's report need.
-   */
+  /** An empty tag always gets the view, which a last known mode needs. */
   get tag(): string {
-    return this.state.lastKnownMode.isKnown || !this.recorder.offline.isEmpty ? "" : this.view.tag;
+    return this.state.lastKnownMode.isKnown ? "" : this.view.tag;
   }
 
   /** This circuit's entry for a `Sync`. */
@@ -138,8 +136,6 @@ export class Gate {
       this.registration.onView(view, !!message.unregistered);
       const { suspension } = message;
       if (suspension?.sessions?.some((id) => context.sessions.includes(id))) state.suspend(suspension, now);
-      // A view does not bring back a circuit that is offline for lack of answers about permits.
-      if (state.isOffline(now) || now < state.unansweredAt) this.recorder.onOnline();
     }
     if (message.error) this.registration.onRefused();
     state.changed();
@@ -159,7 +155,6 @@ export class Gate {
   /** Takes the answer about a permit. A refusal has no `grant`, and a `pause` in milliseconds. */
   onPermit(grant: Ticket | undefined, pause = 0): void {
     this.state.unansweredAt = Infinity;
-    this.recorder.onOnline();
     this.permits.onAnswer(grant, this.context.clock.now() + pause);
     this.permits.returnUnused(this.view.generation);
     this.state.changed();
@@ -186,7 +181,7 @@ export class Gate {
     if (hadProbe || hadHold) state.changed();
   }
 
-  /** Forgets the recent failures, because the process has stood still for seconds. */
+  /** Forgets the recent failures, because the process was paused for seconds. */
   onResumed(): void {
     this.state.endHold();
     this.state.breaker?.window.clear();
@@ -197,7 +192,6 @@ export class Gate {
   onNewCluster(): void {
     // The waiting outcomes count only in the new cluster's totals.
     this.recorder.buffer.expire(Infinity);
-    this.recorder.offline.clear();
     this.state.onNewCluster();
     this.registration.onNewCluster();
   }

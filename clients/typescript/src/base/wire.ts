@@ -162,7 +162,6 @@ export interface Item extends Tally {
   consecutive?: Counts;
   facts?: FailureFacts[];
   client_errors?: Counts;
-  offline?: { probe_age_ms: number | undefined; failure_age_ms: number | undefined; successes: number };
   unanswered?: { running: number; cancelled: number };
   reason?: string;
   retry_after_ms?: number | undefined;

@@ -99,7 +99,6 @@ export abstract class Feed {
     this.search.rest();
     this.context.moveTo(node, (other) => other.lacksQuorum);
     for (const each of this.context.nodes.all) each.lacksQuorum = false;
-    if (now() >= this.offlineAt) for (const gate of this.gates) gate.recorder.onOnline();
     this.setOfflineAt(Infinity);
   }
 

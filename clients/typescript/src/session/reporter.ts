@@ -42,10 +42,7 @@ export class Reporter {
   }
 
   get hasWork(): boolean {
-    return (
-      this.sending.length > 0 ||
-      this.allGates().some(({ recorder }) => !recorder.buffer.isEmpty || recorder.offline.isDue)
-    );
+    return this.sending.length > 0 || this.allGates().some(({ recorder }) => !recorder.buffer.isEmpty);
   }
 
   flushEarly(gate: Gate, { canWait = false, regular = false }: Urgency = {}): void {
@@ -127,11 +124,7 @@ export class Reporter {
         this.beginSession();
       }
       this.sending = [];
-      for (const gate of batch.keys()) {
-        gate.onReported();
-        // The answer has brought the circuit online. A flush includes what that causes.
-        if (gate.recorder.offline.isDue) due.set(gate, false);
-      }
+      for (const gate of batch.keys()) gate.onReported();
     }
     this.flushed = flushes;
     this.progress.notify();

@@ -13,7 +13,7 @@ import { Load } from "../load.js";
 import type { CircuitState } from "../state.js";
 import type { Ticket } from "../ticket.js";
 import { countConsecutiveFailure } from "./consecutive-failures.js";
-import { OfflineRecorder } from "./offline-recorder.js";
+import { feedOfflineWindow, recordOffline } from "./offline-recorder.js";
 import { Item } from "./outcomes.js";
 import { RateAlarm } from "./rate-alarm.js";
 import { ReportBuffer, type Taken, type Urgency } from "./report-buffer.js";
@@ -35,7 +35,6 @@ const CLOSED = "the client is closed";
 export class Recorder {
   readonly buffer: ReportBuffer;
   readonly load = new Load();
-  readonly offline: OfflineRecorder;
   /** Whether the next success causes an early report. */
   reportNextSuccess = false;
   /** The calls that have succeeded in this process. */
@@ -54,7 +53,6 @@ export class Recorder {
     private readonly flushEarly: (urgency?: Urgency) => void,
   ) {
     this.buffer = new ReportBuffer(context, state, flushEarly);
-    this.offline = new OfflineRecorder(state);
     this.slowCalls = new SlowCalls(context.clock, (ticket, now) => this.countSlow(ticket, now));
   }
 
@@ -136,7 +134,6 @@ export class Recorder {
     state.probes.onSent();
     if (state.lastFailure?.isLarge) state.lastFailure.prepare();
     const taken = buffer.take(name, regular);
-    taken.unshift(...this.offline.take(name, this.context.clock.now()));
     if (state.report.load) {
       const share = Math.min(state.report.share ?? 0, this.context.maxShare);
       const load = this.load.state(share, this.context.clock.now());
@@ -144,12 +141,6 @@ export class Recorder {
     }
     if (regular) taken.push(...state.unanswered.take(name, this.context.clock.now()));
     return taken;
-  }
-
-  /** Takes an answer of the cluster, which can make the report of offline probes due. */
-  onOnline(): void {
-    this.offline.onOnline();
-    if (this.offline.isDue) this.flushEarly();
   }
 
   /** Forgets the calls that count for a failure rate. */
@@ -194,8 +185,8 @@ export class Recorder {
       this.flushEarly();
     }
     // A client error neither counts as a consecutive failure, nor ends those.
-    const counted = failure && state.isExemptClientError(failure) ? undefined : failure;
-    this.offline.count(ticket, !failure, counted, now);
+    const isExempt = !!failure && state.isExemptClientError(failure);
+    recordOffline(state, ticket, failure, isExempt, now);
     // The rest is for ordinary calls of the current generation, or without a view.
     const current = ticket.generation === view.generation && ticket.cluster === state.cluster;
     if (ticket.permit || !(current || ticket.generation === undefined) || this.wasInterrupted(ticket)) return;
@@ -205,7 +196,7 @@ export class Recorder {
     if (failure) {
       // The cluster must learn at once when the failures end. Otherwise sampling tells it.
       this.reportNextSuccess ||= report.failures && report.share === undefined;
-      if (!counted) return;
+      if (isExempt) return;
       if (countConsecutiveFailure(context, state, item, failure, sampled, now)) this.flushEarly();
     } else {
       this.reportNextSuccess = false;
@@ -213,7 +204,7 @@ export class Recorder {
     }
     if (!view.offline.rate) return;
     if (report.rates && current && !context.alone) this.rateAlarm.add(!!failure, view.offline, now);
-    this.offline.feedWindow(failure, now);
+    feedOfflineWindow(state, failure, now);
   }
 
   private countSlow(ticket: Ticket, now: number): void {
