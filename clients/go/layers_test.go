@@ -14,8 +14,8 @@ import (
 
 const (
 	modulePath = "brama.example/brama.git/clients/go"
-	// The most source files of one package.
-	maxFiles = 25
+	// The most source files of one package. The methods of a Gate cannot move to a subpackage.
+	maxFiles = 27
 )
 
 // A layer is a package below internal/, with what it may know. The compiler forbids only cycles.
