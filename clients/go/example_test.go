@@ -158,7 +158,7 @@ func ExampleRejectedError_RetryAfter() {
 	if err := mail.Open(ctx, "maintenance", time.Hour); err != nil {
 		log.Fatal(err)
 	}
-	err := mail.Do(ctx, func(context.Context) error { return nil })
+	err = mail.Do(ctx, func(context.Context) error { return nil })
 	if rejection, ok := errors.AsType[*brama.RejectedError](err); ok {
 		wait, ends := rejection.RetryAfter()
 		fmt.Println(rejection.Cause, wait.Round(time.Hour), ends)

@@ -22,7 +22,11 @@ import type { ClientOptions } from "../src/index.js";
 export const HOST = "127.0.0.1";
 export const TEST_TIMEOUT = 40_000;
 /** With these settings, a busy machine does not make a client decide offline. */
-export const LONG_TIMEOUTS = { timeout: TEST_TIMEOUT, acquireTimeout: TEST_TIMEOUT, unreachableAfter: 2 * TEST_TIMEOUT };
+export const LONG_TIMEOUTS = {
+  timeout: TEST_TIMEOUT,
+  acquireTimeout: TEST_TIMEOUT,
+  unreachableAfter: 2 * TEST_TIMEOUT,
+};
 
 /** `check released-readme` names the folder of the last release. */
 export function readme(): string {

@@ -74,7 +74,7 @@ func TestTheLastTextIsCleanedLikeAReason(t *testing.T) {
 	equal(t, last.Cleaned(), "")
 	for _, text := range []string{"to http://me:" + strings.Repeat("1", 3000) + "@bank", "\n pwd=1\nmore"} {
 		f := failureOf(Classifier{Settings: &base.Settings{HidesTexts: true}}, errors.New(text))
-		last.Keep(&f)
+		last.Keep(f)
 		equal(t, last.Cleaned(), PublicReason(text))
 	}
 }

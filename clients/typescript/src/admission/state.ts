@@ -154,7 +154,8 @@ export class CircuitState {
     if (lastKnownMode.isKnown && this.isOffline(now)) lastKnownMode.obey();
     const hadMode = view.modeUntil > 0 || !!lastKnownMode.obeyed?.modeUntil;
     // A mode outranks being offline, unless a newer view without a quorum has lifted it.
-    const offline = (this.isCutOff(now) && now >= view.modeUntil) || (lastKnownMode.obeyed && view.modeUntil > 0);
+    const offline =
+      (this.isCutOff(now) && now >= view.modeUntil) || (lastKnownMode.obeyed && view.modeUntil > 0);
     if (lastKnownMode.forcing(now)) {
       if (this.breaker ?? hold) this.followView();
     } else if (!(

@@ -97,14 +97,25 @@ export class Finisher {
     // A stall by other code causes timeouts. Before other errors, the call itself has blocked.
     if (source !== "timeout" || attempt(() => isFromBlockingCall(error))) recorder.excuseBlocking(ticket);
     const hasOtherSuccess = (): boolean => recorder.successes > ticket.successesBefore;
-    const kind = this.classifier.classify(error, source, circumstances, context.settings.log, hasOtherSuccess);
+    const kind = this.classifier.classify(
+      error,
+      source,
+      circumstances,
+      context.settings.log,
+      hasOtherSuccess,
+    );
     if (kind === "cancelled") return this.cancel(gate, ticket) === "failure" ? "failure" : "ignored";
     if (kind === "aborted") this.cancel(gate, ticket);
     else this.end(gate, ticket, kind === "failure" ? this.describe(gate, error, source) : kind);
     return kind;
   }
 
-  private describe(gate: Gate, error: unknown, source: ErrorSource | undefined, stated: Stated = {}): Failure {
+  private describe(
+    gate: Gate,
+    error: unknown,
+    source: ErrorSource | undefined,
+    stated: Stated = {},
+  ): Failure {
     const { settings } = gate.context;
     const demands = {
       rules: gate.view.classes,

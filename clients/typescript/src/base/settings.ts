@@ -148,7 +148,8 @@ export class Settings {
       throw new ConfigError("onUnreachable must be local, allow or reject");
     }
     const waitsBriefly = this.stream && this.onUnreachable !== "reject";
-    this.firstViewTimeout = options.acquireTimeout ?? (waitsBriefly ? FIRST_VIEW_TIMEOUT : this.acquireTimeout);
+    this.firstViewTimeout =
+      options.acquireTimeout ?? (waitsBriefly ? FIRST_VIEW_TIMEOUT : this.acquireTimeout);
     const reasons = options.reasons ?? variable("REASONS") ?? "type";
     if (reasons !== "text" && reasons !== "type")
       throw new ConfigError("reasons (BRAMA_REASONS) must be text or type");

@@ -133,7 +133,10 @@ export class Classifier {
 }
 
 /** The source of a call's error. An abort of the caller's signal can explain the error. */
-export function sourceOfCallError(error: unknown, { signal, obeysSignal, mistaken }: Circumstances): ErrorSource {
+export function sourceOfCallError(
+  error: unknown,
+  { signal, obeysSignal, mistaken }: Circumstances,
+): ErrorSource {
   const source = mistaken ? "caller" : findErrorSource(error, signal);
   if (source === "dependency" && signal?.aborted && (obeysSignal || attempt(() => speaksOfAbort(error)))) {
     return findErrorSource(signal.reason, signal);

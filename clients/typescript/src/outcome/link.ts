@@ -6,7 +6,15 @@
 
 import { attempt } from "../base/errors.js";
 import { asObject, field, handled, isError, isObject, isText, seek, stored } from "../base/fields.js";
-import { GRPC_CODES, isAbort, isNetworkCode, isStatus, isTimeout, POOL_TEXT, typeOf } from "./error-source.js";
+import {
+  GRPC_CODES,
+  isAbort,
+  isNetworkCode,
+  isStatus,
+  isTimeout,
+  POOL_TEXT,
+  typeOf,
+} from "./error-source.js";
 import { cancellationCodesOf, redisCodeOf, replyOf } from "./databases.js";
 import { parseRetryAfter } from "./retry-after.js";
 import { isWord, typesOf } from "./type-names.js";

@@ -36,7 +36,11 @@ export function recordOffline(
 }
 
 /** Opens the offline breaker when the recent calls reach the policy's failure rate. */
-export function feedOfflineWindow({ breaker, view }: CircuitState, failure: Failure | undefined, now: number): void {
+export function feedOfflineWindow(
+  { breaker, view }: CircuitState,
+  failure: Failure | undefined,
+  now: number,
+): void {
   if (breaker?.state === "closed" && breaker.window.add(!!failure, view.offline, now)) {
     breaker.enter("open", failure?.reason ?? "too many calls fail", now + view.offline.open);
   }

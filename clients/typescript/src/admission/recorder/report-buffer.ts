@@ -83,13 +83,7 @@ export class ReportBuffer {
     const item =
       context.alone || (late && !permit && !(generation && failure?.retryAfter))
         ? this.old
-        : this.itemFor(
-            generation,
-            permit,
-            failure && view.classes.ruleOf(failure.errorClass),
-            now,
-            failure,
-          );
+        : this.itemFor(generation, permit, failure && view.classes.ruleOf(failure.errorClass), now, failure);
     item.add(kind, failure, wasSlow);
     if (failure?.facts) {
       const duration = report.load ? now - ticket.began : undefined;
