@@ -445,11 +445,11 @@ public final class Recorder {
    * Asks for an early report, unless an equal request waits. Each takes a lock that all circuits
    * share, so a burst of failures must make only one.
    */
-  private void flushEarly(boolean canWait, boolean regular) {
-    int request = 1 << ((canWait ? 1 : 0) + (regular ? 2 : 0));
+  private void flushEarly(boolean deferrable, boolean regular) {
+    int request = 1 << ((deferrable ? 1 : 0) + (regular ? 2 : 0));
     if ((requests & request) == 0 && !gate.context.status.isAlone()) {
       requests |= request;
-      gate.context.uplink.report(gate.name, canWait, regular);
+      gate.context.uplink.report(gate.name, deferrable, regular);
     }
   }
 }

@@ -11,10 +11,10 @@ public interface Uplink {
   /**
    * Asks for a report before the next regular one is due.
    *
-   * @param canWait whether a busy node may delay it for a moment
+   * @param deferrable whether a busy node may delay it for a moment
    * @param regular whether it counts as a regular one, and so for rates
    */
-  void report(CircuitName circuit, boolean canWait, boolean regular);
+  void report(CircuitName circuit, boolean deferrable, boolean regular);
 
   /** Makes the next regular report due within this time. */
   void reportWithin(long limit);

@@ -23,7 +23,6 @@ import java.util.Objects;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.LockSupport;
-import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -54,7 +53,6 @@ public final class ClientRuntime {
   private final SessionContext context;
   private final List<Feed> feeds = new CopyOnWriteArrayList<>();
   private final Thread exitHook = Threads.create("exit", this::onExit);
-  private final ReentrantLock closing = new ReentrantLock();
 
   /** What {@code onConnectivity} was told last. Only the timer uses it. */
   private @Nullable Boolean online;
@@ -137,9 +135,8 @@ public final class ClientRuntime {
   }
 
   /** Reports the last outcomes and stops the threads. Returns whether no outcome is lost. */
-  public boolean close(long timeout) {
+  public synchronized boolean close(long timeout) {
     boolean interrupted = Thread.interrupted();
-    closing.lock();
     try {
       if (!status.closed) {
         long before = status.dropped.get();
@@ -155,7 +152,6 @@ public final class ClientRuntime {
       }
       return complete;
     } finally {
-      closing.unlock();
       if (interrupted) {
         Thread.currentThread().interrupt();
       }
@@ -250,8 +246,8 @@ public final class ClientRuntime {
   /** Hands the requests of the gates to the tasks. */
   private final class Requests implements Uplink {
     @Override
-    public void report(CircuitName circuit, boolean canWait, boolean regular) {
-      gates.ifKnown(circuit, gate -> reporter.flushEarly(gate, canWait, regular));
+    public void report(CircuitName circuit, boolean deferrable, boolean regular) {
+      gates.ifKnown(circuit, gate -> reporter.flushEarly(gate, deferrable, regular));
     }
 
     @Override

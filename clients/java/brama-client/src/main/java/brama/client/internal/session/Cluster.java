@@ -15,7 +15,6 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.atomic.AtomicReference;
-import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
@@ -32,7 +31,6 @@ public final class Cluster {
   private final SessionContext context;
   private final Gates allGates;
   private final Runnable onNoQuorum;
-  private final ReentrantLock lock = new ReentrantLock();
   private final AtomicReference<String> instance = new AtomicReference<>("");
 
   Cluster(SessionContext context, Gates allGates, Runnable onNoQuorum) {
@@ -124,8 +122,7 @@ public final class Cluster {
     long now = context.stalls().now();
     String id = response.object("header").text("cluster_id", "");
     context.network().warmUp.onAnswer(response);
-    lock.lock();
-    try {
+    synchronized (this) {
       if (!context.gateContext().clusterId.isEmpty()
           && !context.gateContext().clusterId.equals(id)) {
         return;
@@ -137,8 +134,6 @@ public final class Cluster {
           gate.change(() -> gate.lastKnownMode.onViewWithoutQuorum(view, id, now));
         }
       }
-    } finally {
-      lock.unlock();
     }
     onNoQuorum.run();
   }
@@ -149,8 +144,7 @@ public final class Cluster {
     String id = response.object("header").text("cluster_id", "");
     Json pace = response.object("pace");
     context.network().warmUp.onAnswer(response);
-    lock.lock();
-    try {
+    synchronized (this) {
       boolean replaced =
           !context.gateContext().clusterId.isEmpty() && !context.gateContext().clusterId.equals(id);
       context.gateContext().clusterId = id;
@@ -183,8 +177,6 @@ public final class Cluster {
           gate.change(() -> gate.onView(view, streamed, now));
         }
       }
-    } finally {
-      lock.unlock();
     }
   }
 

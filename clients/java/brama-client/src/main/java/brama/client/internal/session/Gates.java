@@ -16,7 +16,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicLong;
-import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
@@ -69,7 +68,6 @@ public final class Gates {
   private final Supplier<Source> feedWithCapacity;
   private final Consumer<Gate> onForgotten;
   private final Map<CircuitName, Entry> entries = new ConcurrentHashMap<>();
-  private final ReentrantLock lock = new ReentrantLock();
   private final AtomicLong created = new AtomicLong();
 
   Gates(SessionContext context, Supplier<Source> feedWithCapacity, Consumer<Gate> onForgotten) {
@@ -104,8 +102,7 @@ public final class Gates {
     Entry entry = entries.get(name);
     Use use = entry == null ? null : entry.use.get();
     if (entry == null || use == null) {
-      lock.lock();
-      try {
+      synchronized (this) {
         entry = entries.get(name);
         entry = entry != null ? entry : create(name);
         use = entry.use.get();
@@ -113,8 +110,6 @@ public final class Gates {
           use = new Use(entry.gate);
           entry.use = new WeakReference<>(use);
         }
-      } finally {
-        lock.unlock();
       }
     }
     if (entry.askedAt != created.get() || entry.released) {
@@ -131,21 +126,16 @@ public final class Gates {
     }
   }
 
-  public void forgetUnused() {
-    lock.lock();
-    try {
-      for (Entry entry : entries.values()) {
-        Gate gate = entry.gate;
-        long age = created.get() - entry.askedAt;
-        if ((entry.released || (age > KEPT && !gate.registration.hasOnlyCopy()))
-            && entry.use.refersTo(null)
-            && gate.listeners.isEmpty()
-            && gate.get(() -> isDispensable(entry, age > KEPT_IN_TROUBLE))) {
-          forget(entry);
-        }
+  public synchronized void forgetUnused() {
+    for (Entry entry : entries.values()) {
+      Gate gate = entry.gate;
+      long age = created.get() - entry.askedAt;
+      if ((entry.released || (age > KEPT && !gate.registration.hasOnlyCopy()))
+          && entry.use.refersTo(null)
+          && gate.listeners.isEmpty()
+          && gate.get(() -> isDispensable(entry, age > KEPT_IN_TROUBLE))) {
+        forget(entry);
       }
-    } finally {
-      lock.unlock();
     }
   }
 

@@ -3,6 +3,7 @@ package brama.client.internal.session;
 import static brama.client.internal.base.Clock.MILLI;
 import static brama.client.internal.base.Clock.NEVER;
 import static brama.client.internal.base.Clock.SECOND;
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
 import brama.client.ClusterException;
 import brama.client.internal.admission.Gate;
@@ -17,105 +18,118 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.atomic.AtomicLong;
-import java.util.concurrent.locks.Condition;
-import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
 
-/** Reports outcomes exactly once: "When to report" and "Sessions" in protocol.md. */
+/**
+ * Sends the outcomes of all circuits to the cluster, from one background thread.
+ *
+ * <p>All circuits get a <em>regular</em> report about once per second. A gate can ask for an
+ * <em>early</em> one in between, and {@link #flush} sends everything at once. An early report is
+ * <em>deferrable</em> if it cannot change a decision soon, so that a busy node may delay it.
+ *
+ * <p>One batch is in flight at a time. It has a sequence number and is retried until it gets a
+ * response, so the cluster counts it exactly once. See "When to report" and "Sessions" in
+ * protocol.md.
+ */
 public final class Reporter {
-  private static final int BURST = 8;
-  private static final long GAP = 15 * MILLI;
-  private static final long RETRY_LIMIT = 8 * 60 * SECOND;
+  // Early reports are rate limited: a burst of this many, and then one per gap.
+  private static final int EARLY_BURST = 8;
+  private static final long EARLY_GAP = 15 * MILLI;
 
-  // These limits leave room for all items of one more circuit in a request.
+  /** After this time, the cluster may have forgotten the session and count a retry twice. */
+  private static final long RETRY_TIMEOUT = 8 * 60 * SECOND;
+
+  // A batch at these size limits can still take all items of one more circuit.
   private static final int BATCH_ITEMS = 800;
   private static final int BATCH_CHARACTERS = 150_000;
+
+  /**
+   * The reports that are sent together, in as many batches as they need.
+   *
+   * @param gates for each gate, whether its report is a regular one
+   * @param flushes the flushes that are complete after this round
+   */
+  private record Round(Map<Gate, Boolean> gates, boolean deferrable, long flushes) {}
 
   private final SessionContext context;
   private final Cluster cluster;
   private final Gates allGates;
   private final Connection connection;
   private final Signal work = new Signal();
+  private final AtomicLong outcomesInFlight = new AtomicLong();
 
-  /** The outcomes of the batch in flight. */
-  private final AtomicLong sending = new AtomicLong();
-
+  /** The number of the next batch. Only the reporter's thread uses it. */
   private long sequence = 1;
-  private long earlyAt;
 
-  /** Guards the fields below. Its holder takes no lock of a gate. */
-  private final ReentrantLock lock = new ReentrantLock();
-
-  private final Condition progress = lock.newCondition();
+  // This object's monitor guards the fields below. Gates call in while they hold their own lock, so
+  // a synchronized method must not take the lock of a gate.
 
   /** The gates whose report is due, and for each whether that report is a regular one. */
   private Map<Gate, Boolean> due = new LinkedHashMap<>();
 
-  private boolean canWait = true;
-  private long regularAt;
-  private long flushes;
-  private long flushed;
+  private boolean allDueAreDeferrable = true;
+  private long nextRegularAt;
+  private long nextEarlyAt;
+  private long flushesRequested;
+  private long flushesCompleted;
 
   Reporter(SessionContext context, Cluster cluster, Gates allGates) {
     this.context = context;
     this.cluster = cluster;
     this.allGates = allGates;
     connection = new Connection(context.network(), context.network().nodes.home);
-    regularAt = Clock.read() + Clock.between(0, 1, context.settings().reportInterval);
+    nextRegularAt = Clock.read() + Clock.between(0, 1, context.settings().reportInterval);
   }
 
-  public void flushEarly(Gate gate, boolean mayWait, boolean regular) {
-    locked(
-        () -> {
-          if (due.isEmpty() || (canWait && !mayWait)) {
-            work.raise();
-          }
-          due.merge(gate, regular, Boolean::logicalOr);
-          canWait &= mayWait;
-        });
-  }
-
-  void reportWithin(long limit) {
-    locked(
-        () -> {
-          if (Clock.read() + limit < regularAt) {
-            regularAt = Clock.read() + Clock.between(0, 1, limit);
-            work.raise();
-          }
-        });
-  }
-
-  /**
-   * Returns whether the cluster has taken all outcomes in time. Unless {@code untilDeadline}, it
-   * gives up when each node has refused another attempt.
-   */
-  public boolean flush(long deadline, boolean untilDeadline) {
-    long dropped = context.status().dropped.get();
-    long began = Clock.read();
-    lock.lock();
-    try {
-      long wanted = ++flushes;
+  /** Schedules an early report. A {@code regular} one also counts for failure rates. */
+  public synchronized void flushEarly(Gate gate, boolean deferrable, boolean regular) {
+    // Only the first request and the first urgent one change when the thread must wake.
+    if (due.isEmpty() || (allDueAreDeferrable && !deferrable)) {
       work.raise();
-      long left = deadline - began;
-      while (flushed < wanted
-          && left > 0
-          && !context.status().closed
-          && (untilDeadline
-              || sending.get() == 0
-              || !context.network().nodes.allFailedSince(began))) {
-        left = progress.awaitNanos(left);
-      }
-      return flushed >= wanted && dropped == context.status().dropped.get();
-    } catch (InterruptedException interrupt) {
-      Thread.currentThread().interrupt();
-      return false;
-    } finally {
-      lock.unlock();
+    }
+    due.merge(gate, regular, Boolean::logicalOr);
+    allDueAreDeferrable &= deferrable;
+  }
+
+  /** Makes the next regular report due within this time. */
+  synchronized void reportWithin(long interval) {
+    if (Clock.read() + interval < nextRegularAt) {
+      nextRegularAt = Clock.read() + Clock.between(0, 1, interval);
+      work.raise();
     }
   }
 
-  void wakeFlushes() {
-    locked(progress::signalAll);
+  /**
+   * Sends all outcomes, and returns whether the cluster has accepted them by the deadline. Unless
+   * {@code untilDeadline} is set, it gives up as soon as a new attempt has failed on every node.
+   */
+  public synchronized boolean flush(long deadline, boolean untilDeadline) {
+    long dropped = context.status().dropped.get();
+    long began = Clock.read();
+    long thisFlush = ++flushesRequested;
+    work.raise();
+    try {
+      while (flushesCompleted < thisFlush
+          && Clock.read() < deadline
+          && !context.status().closed
+          && (untilDeadline || !isStuckSince(began))) {
+        NANOSECONDS.timedWait(this, deadline - Clock.read());
+      }
+    } catch (InterruptedException interrupt) {
+      Thread.currentThread().interrupt();
+      return false;
+    }
+    return flushesCompleted >= thisFlush && dropped == context.status().dropped.get();
+  }
+
+  private boolean isStuckSince(long time) {
+    return outcomesInFlight.get() != 0 && context.network().nodes.allFailedSince(time);
+  }
+
+  /** Lets each waiting {@link #flush} check whether it should give up. */
+  synchronized void wakeFlushes() {
+    notifyAll();
   }
 
   void wake() {
@@ -123,15 +137,17 @@ public final class Reporter {
     wakeFlushes();
   }
 
-  /** Removes all outcomes that wait, and returns their number. */
+  /** Discards all unreported outcomes, and returns their number. */
   long giveUp() {
-    long count = sending.getAndSet(0);
+    long count = outcomesInFlight.getAndSet(0);
     return count + allGates.values().stream().mapToLong(this::forget).sum();
   }
 
-  /** Is {@link #giveUp} for one gate. */
+  /** Discards the waiting outcomes of one gate, and returns their number. */
   long forget(Gate gate) {
-    locked(() -> due.remove(gate));
+    synchronized (this) {
+      due.remove(gate);
+    }
     long count = 0;
     List<Taken> taken;
     do {
@@ -141,92 +157,105 @@ public final class Reporter {
     return count;
   }
 
+  /** Sends the reports that are due, or waits until some can be. The thread repeats this. */
   void step() {
-    Map<Gate, Boolean> round = Map.of();
-    long until;
-    long wanted;
-    boolean mayWait;
-    lock.lock();
-    try {
-      until = schedule(Clock.read());
-      wanted = flushes;
-      mayWait = canWait && flushes == flushed;
-      if (until == 0) {
-        round = due;
-        due = new LinkedHashMap<>();
-        canWait = true;
-      }
-    } finally {
-      lock.unlock();
-    }
-    if (until != 0) {
-      work.await(until);
+    Round round = beginRound(Clock.read());
+    if (round == null) {
+      work.await(nextRoundAt(Clock.read()));
       return;
     }
-    for (var gates = round.entrySet().iterator(); gates.hasNext() && !context.status().closed; ) {
+    var gates = round.gates.entrySet().iterator();
+    while (gates.hasNext() && !context.status().closed) {
       String clusterId = context.gateContext().clusterId;
-      Map<Gate, List<Taken>> batch = take(gates);
+      Map<Gate, List<Taken>> batch = takeBatch(gates);
       if (!batch.isEmpty()) {
-        deliver(batch, clusterId, mayWait);
+        deliver(batch, clusterId, round.deferrable);
         batch.keySet().forEach(gate -> gate.change(gate::onReported));
       }
     }
-    locked(
-        () -> {
-          flushed = context.status().closed ? flushed : wanted;
-          progress.signalAll();
-        });
+    endRound(round);
   }
 
-  /** Returns when there is work, or 0 if {@link #due} is to be sent now. */
-  private long schedule(long now) {
-    boolean flushing = flushes > flushed;
-    if (canWait && !flushing && now < context.pace().reconnectAt) {
+  private synchronized long nextRoundAt(long now) {
+    if (isFlushing()) {
+      return now;
+    } else if (isDeferred(now)) {
       return context.pace().reconnectAt;
-    } else if (flushing || now >= regularAt) {
+    }
+    return Math.min(nextRegularAt, due.isEmpty() ? NEVER : nextEarlyAt);
+  }
+
+  /** Removes and returns the reports that are due, or returns null if it is too early. */
+  private synchronized @Nullable Round beginRound(long now) {
+    if (now < nextRoundAt(now)) {
+      return null;
+    }
+    if (isFlushing() || now >= nextRegularAt) {
       long interval = context.gateContext().reportInterval();
       for (Gate gate : allGates.values()) {
         due.put(gate, true);
         interval = Math.min(interval, gate.report.every());
       }
-      regularAt = now + Clock.between(0.75, 1, interval);
-      return 0;
-    } else if (!due.isEmpty() && now >= earlyAt) {
-      earlyAt = Math.max(earlyAt, now - (BURST - 1) * GAP) + GAP;
-      return 0;
+      nextRegularAt = now + Clock.between(0.75, 1, interval);
+    } else {
+      nextEarlyAt = Math.max(nextEarlyAt, now - (EARLY_BURST - 1) * EARLY_GAP) + EARLY_GAP;
     }
-    return Math.min(regularAt, due.isEmpty() ? NEVER : earlyAt);
+    var round = new Round(due, allDueAreDeferrable && !isFlushing(), flushesRequested);
+    due = new LinkedHashMap<>();
+    allDueAreDeferrable = true;
+    return round;
   }
 
-  /** Takes the outcomes of as many circuits as fit into a request. */
-  private Map<Gate, List<Taken>> take(Iterator<Map.Entry<Gate, Boolean>> gates) {
+  private synchronized void endRound(Round round) {
+    if (!context.status().closed) {
+      flushesCompleted = round.flushes;
+    }
+    notifyAll();
+  }
+
+  private synchronized boolean isFlushing() {
+    return flushesRequested > flushesCompleted;
+  }
+
+  /**
+   * After a busy node is lost, its clients reconnect at different times so that they do not
+   * overload the next one. Reports wait for that time too, until one of them is urgent.
+   */
+  private synchronized boolean isDeferred(long now) {
+    return now < context.pace().reconnectAt && allDueAreDeferrable && !isFlushing();
+  }
+
+  /** Takes the outcomes of as many circuits as fit into one request. */
+  private Map<Gate, List<Taken>> takeBatch(Iterator<Map.Entry<Gate, Boolean>> gates) {
     var batch = new LinkedHashMap<Gate, List<Taken>>();
     long now = context.stalls().now();
-    for (int items = 0, size = 0;
-        gates.hasNext() && items < BATCH_ITEMS && size < BATCH_CHARACTERS; ) {
+    int items = 0;
+    int characters = 0;
+    while (gates.hasNext() && items < BATCH_ITEMS && characters < BATCH_CHARACTERS) {
       var next = gates.next();
       Gate gate = next.getKey();
       List<Taken> taken = gate.get(() -> gate.recorder.take(next.getValue(), now));
       if (!taken.isEmpty()) {
         batch.put(gate, taken);
         items += taken.size();
-        size += Json.write(gate.get(() -> gate.registration.wanted(true, true))).length();
+        characters += Json.write(gate.get(() -> gate.registration.wanted(true, true))).length();
       }
       FactCounts.trim(taken);
       for (Taken each : taken) {
-        size += Json.weigh(each.item().put("name", Json.of(gate.name)));
-        sending.addAndGet(each.size());
+        characters += Json.weigh(each.item().put("name", Json.of(gate.name)));
+        outcomesInFlight.addAndGet(each.size());
       }
     }
     return batch;
   }
 
-  private void deliver(Map<Gate, List<Taken>> batch, String clusterId, boolean mayWait) {
+  /** Sends a batch until the cluster accepts or refuses it, or a retry is no longer safe. */
+  private void deliver(Map<Gate, List<Taken>> batch, String clusterId, boolean deferrable) {
     List<Taken> all = batch.values().stream().flatMap(List::stream).toList();
     Consumer<Json> fields =
         request -> {
-          age(batch);
-          request.put("cluster_id", clusterId).put("can_wait", mayWait);
+          markStaleItems(batch);
+          request.put("cluster_id", clusterId).put("can_wait", deferrable);
           request.put(
               "session",
               Json.of("id", context.gateContext().sessions.get(0), "sequence", sequence));
@@ -235,32 +264,24 @@ public final class Reporter {
     if (context.gateContext().sessions.isEmpty()) {
       beginSession();
     }
-    for (long giveUpAt = NEVER; !context.status().closed; ) {
+    // This stays NEVER for as long as no attempt can have been applied.
+    long giveUpAt = NEVER;
+    while (!context.status().closed) {
       long sentAt = Clock.read();
       try {
-        Json response = cluster.sync(connection, batch.keySet(), true, fields, NEVER);
-        List<Json> results = response.objects("results");
-        sequence++;
-        sending.set(0);
-        for (int i = 0; i < results.size(); i++) {
-          if (results.get(i).has("error")) {
-            context
-                .status()
-                .drop(all.get(i).size(), results.get(i).object("error").text("message", ""));
-          }
-        }
+        onAccepted(all, cluster.sync(connection, batch.keySet(), true, fields, NEVER));
         return;
       } catch (ClusterException error) {
-        giveUpAt = error.maybeApplied() ? Math.min(giveUpAt, sentAt + RETRY_LIMIT) : giveUpAt;
+        giveUpAt = error.maybeApplied() ? Math.min(giveUpAt, sentAt + RETRY_TIMEOUT) : giveUpAt;
         if (error.reason().equals("SESSION_EXPIRED") && giveUpAt == NEVER && sequence > 1) {
           beginSession();
           continue;
         } else if (error.isTemporary()) {
-          retryAfter(error, mayWait, giveUpAt);
+          awaitRetry(error, deferrable, giveUpAt);
         }
         if (!error.isTemporary() || Clock.read() >= giveUpAt) {
           context.network().explain(error);
-          context.status().drop(sending.getAndSet(0), String.valueOf(error.getMessage()));
+          context.status().drop(outcomesInFlight.getAndSet(0), String.valueOf(error.getMessage()));
           beginSession();
           return;
         }
@@ -268,23 +289,32 @@ public final class Reporter {
     }
   }
 
-  private void retryAfter(ClusterException error, boolean mayWait, long giveUpAt) {
+  /** The cluster can accept a batch and still refuse single items, which are then dropped. */
+  private void onAccepted(List<Taken> items, Json response) {
+    List<Json> results = response.objects("results");
+    sequence++;
+    outcomesInFlight.set(0);
+    for (int i = 0; i < results.size(); i++) {
+      Json result = results.get(i);
+      if (result.has("error")) {
+        context.status().drop(items.get(i).size(), result.object("error").text("message", ""));
+      }
+    }
+  }
+
+  private void awaitRetry(ClusterException error, boolean deferrable, long giveUpAt) {
     wakeFlushes();
     connection.failOver(error, giveUpAt);
-    // After the loss of a busy node, a batch that can wait does so until something cannot.
-    while (mayWait
-        && Clock.read() < context.pace().reconnectAt
-        && !context.status().closed
-        && !isUrgent()) {
+    while (deferrable && isDeferred(Clock.read()) && !context.status().closed) {
       work.await(context.pace().reconnectAt);
     }
   }
 
   /**
-   * Gives old items generation 0. A node ignores the content of a repeated batch, so a changed
-   * batch still counts once.
+   * Gives generation 0 to items that have waited too long to open a circuit. A node ignores the
+   * content of a repeated batch, so the changed batch still counts once.
    */
-  private void age(Map<Gate, List<Taken>> batch) {
+  private void markStaleItems(Map<Gate, List<Taken>> batch) {
     long now = context.stalls().now();
     batch.forEach(
         (gate, items) -> {
@@ -297,6 +327,7 @@ public final class Reporter {
         });
   }
 
+  /** Keeps the previous id too, because a suspension can still name the client by it. */
   private void beginSession() {
     String id = ThisProcess.randomId();
     context.gateContext().sessions =
@@ -304,23 +335,5 @@ public final class Reporter {
             ? List.of(id)
             : List.of(id, context.gateContext().sessions.get(0));
     sequence = 1;
-  }
-
-  private boolean isUrgent() {
-    lock.lock();
-    try {
-      return !canWait || flushes > flushed;
-    } finally {
-      lock.unlock();
-    }
-  }
-
-  private void locked(Runnable action) {
-    lock.lock();
-    try {
-      action.run();
-    } finally {
-      lock.unlock();
-    }
   }
 }

@@ -15,7 +15,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -39,7 +38,6 @@ public final class Nodes {
   private final List<Endpoint> endpoints;
   private final Map<Endpoint, Integer> addresses = new ConcurrentHashMap<>();
   private final Map<Node, Long> failedAt = new ConcurrentHashMap<>();
-  private final ReentrantLock lock = new ReentrantLock();
   private final Runnable onUnreachable;
 
   /** Spreads the clients over the addresses of a name. */
@@ -90,11 +88,8 @@ public final class Nodes {
     } else if (failedAt.remove(node) == null) {
       return;
     }
-    lock.lock();
-    try {
+    synchronized (this) {
       unreachable = allFailedSince(-NEVER);
-    } finally {
-      lock.unlock();
     }
     if (unreachable) {
       onUnreachable.run();

@@ -16,7 +16,6 @@ import java.security.cert.CertificateFactory;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.concurrent.locks.ReentrantLock;
 import java.util.regex.Matcher;
 import java.util.stream.Stream;
 import javax.net.ssl.KeyManager;
@@ -34,7 +33,6 @@ public final class Tls {
   private final @Nullable Path cert;
   private final @Nullable Path key;
   private final @Nullable SSLContext given;
-  private final ReentrantLock lock = new ReentrantLock();
 
   /** The context of the files, with their content. Making one takes a cold JVM a long time. */
   private Map.@Nullable Entry<List<String>, SSLContext> made;
@@ -56,19 +54,18 @@ public final class Tls {
     }
     List<Path> files = Stream.of(ca, cert, key).filter(Objects::nonNull).toList();
     List<String> content = files.stream().map(Credentials::read).toList();
-    lock.lock();
     try {
-      if (made == null || !made.getKey().equals(content)) {
-        SSLContext tls = SSLContext.getInstance("TLS");
-        tls.init(cert == null ? null : identity(cert), ca == null ? null : trust(ca), null);
-        made = Map.entry(content, tls);
+      synchronized (this) {
+        if (made == null || !made.getKey().equals(content)) {
+          SSLContext tls = SSLContext.getInstance("TLS");
+          tls.init(cert == null ? null : identity(cert), ca == null ? null : trust(ca), null);
+          made = Map.entry(content, tls);
+        }
+        return made.getValue();
       }
-      return made.getValue();
     } catch (GeneralSecurityException | IOException error) {
       throw new IllegalArgumentException(
           "cannot use the PEM files " + files + ": " + error.getMessage(), error);
-    } finally {
-      lock.unlock();
     }
   }
 

@@ -50,7 +50,7 @@ class ReadinessTest {
     long awaitUntil;
 
     @Override
-    public void report(CircuitName circuit, boolean canWait, boolean regular) {
+    public void report(CircuitName circuit, boolean deferrable, boolean regular) {
       requests.add("report");
     }
 
