@@ -29,10 +29,10 @@
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
     <maven.compiler.release>25</maven.compiler.release>
     <junit.version>6.1.3</junit.version>
-    <!-- The oldest that the adapter and the starter support. `integration` tests newer ones. -->
+    <!-- The adapter and the starter compile against these. `integration` also tests older ones. -->
     <resilience4j.version>2.4.0</resilience4j.version>
-    <spring-boot.version>3.5.16</spring-boot.version>
-    <reactor.version>3.7.19</reactor.version>
+    <spring-boot.version>4.2.1</spring-boot.version>
+    <reactor.version>3.9.1</reactor.version>
   </properties>
 
   <dependencies>

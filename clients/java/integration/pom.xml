@@ -21,11 +21,11 @@
     <maven.install.skip>true</maven.install.skip>
     <!-- Gateway brings an annotation processor, of which -Xlint would warn. -->
     <maven.compiler.proc>none</maven.compiler.proc>
-    <!-- Boot 3.5, with the Resilience4j of its Spring Cloud. `boot4` overrides these. -->
+    <!-- The latest releases. `boot3` and `check spring-versions` override these. -->
     <tested.boot>${spring-boot.version}</tested.boot>
-    <tested.cloud>2025.0.0</tested.cloud>
-    <tested.resilience4j>2.2.0</tested.resilience4j>
-    <tested.module>resilience4j-spring-boot3</tested.module>
+    <tested.cloud>2026.0.1</tested.cloud>
+    <tested.resilience4j>${resilience4j.version}</tested.resilience4j>
+    <tested.module>resilience4j-spring-boot4</tested.module>
   </properties>
 
   <dependencyManagement>

@@ -8,12 +8,4 @@
     <version>0.15.0</version>
   </parent>
   <artifactId>brama-integration-boot4</artifactId>
-
-  <!-- `check spring-versions` sets others. -->
-  <properties>
-    <tested.boot>4.0.10</tested.boot>
-    <tested.cloud>2025.1.5</tested.cloud>
-    <tested.resilience4j>${resilience4j.version}</tested.resilience4j>
-    <tested.module>resilience4j-spring-boot4</tested.module>
-  </properties>
 </project>

@@ -12,7 +12,7 @@
   <dependencies>
     <dependency><groupId>org.springframework</groupId><artifactId>spring-web</artifactId><version>7.1.1</version></dependency>
     <dependency><groupId>io.github.openfeign</groupId><artifactId>feign-core</artifactId><version>13.20</version></dependency>
-    <dependency><groupId>com.stripe</groupId><artifactId>stripe-java</artifactId><version>34.1.0</version></dependency>
+    <dependency><groupId>com.stripe</groupId><artifactId>stripe-java</artifactId><version>35.0.0</version></dependency>
     <dependency><groupId>com.openai</groupId><artifactId>openai-java</artifactId><version>4.111.0</version></dependency>
     <dependency>
       <groupId>software.amazon.awssdk</groupId><artifactId>dynamodb</artifactId><version>2.61.10</version>
