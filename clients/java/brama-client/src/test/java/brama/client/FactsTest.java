@@ -4,7 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import brama.client.internal.admission.Gate;
-import brama.client.internal.admission.Handle;
+import brama.client.internal.admission.context.Handle;
 import brama.client.internal.admission.items.FactCounts;
 import brama.client.internal.admission.items.Outcomes;
 import brama.client.internal.admission.items.Tally;

@@ -4,8 +4,8 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import brama.client.internal.admission.Gate;
-import brama.client.internal.admission.Handle;
 import brama.client.internal.admission.Scope;
+import brama.client.internal.admission.context.Handle;
 import brama.client.internal.admission.view.View;
 import brama.client.internal.api.Client;
 import brama.client.internal.api.Guard;

@@ -3,7 +3,7 @@ package brama.client;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import brama.client.internal.admission.Gate;
-import brama.client.internal.admission.Handle;
+import brama.client.internal.admission.context.Handle;
 import brama.client.internal.admission.view.View;
 import brama.client.internal.base.Json;
 import com.sun.net.httpserver.HttpServer;

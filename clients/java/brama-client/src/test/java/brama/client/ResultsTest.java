@@ -3,7 +3,7 @@ package brama.client;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import brama.client.internal.admission.Gate;
-import brama.client.internal.admission.Handle;
+import brama.client.internal.admission.context.Handle;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
 import jakarta.persistence.Query;

@@ -4,8 +4,8 @@ import static brama.client.internal.base.Clock.MILLI;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import brama.client.internal.admission.Gate;
-import brama.client.internal.admission.Handle;
 import brama.client.internal.admission.Ticket;
+import brama.client.internal.admission.context.Handle;
 import brama.client.internal.admission.items.Outcomes;
 import brama.client.internal.base.Json;
 import brama.client.internal.outcome.Cause;

@@ -4,7 +4,7 @@ import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import brama.client.Call;
-import brama.client.internal.admission.Siblings;
+import brama.client.internal.admission.rejection.Siblings;
 import brama.resilience4j.Decision.Wait;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
 import java.time.Duration;

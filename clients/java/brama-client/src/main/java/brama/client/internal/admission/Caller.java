@@ -1,5 +1,6 @@
 package brama.client.internal.admission;
 
+import brama.client.internal.admission.context.Handle;
 import brama.client.internal.admission.rejection.RejectionKind;
 import java.util.concurrent.CompletableFuture;
 import org.jspecify.annotations.Nullable;

@@ -5,6 +5,10 @@ import static brama.client.internal.base.Clock.SECOND;
 
 import brama.client.CircuitName;
 import brama.client.State;
+import brama.client.internal.admission.context.GateContext;
+import brama.client.internal.admission.context.ViewSource;
+import brama.client.internal.admission.offline.OfflineBreaker;
+import brama.client.internal.admission.offline.ShadowBreaker;
 import brama.client.internal.admission.rejection.RejectionLog;
 import brama.client.internal.admission.view.Origin;
 import brama.client.internal.admission.view.View;

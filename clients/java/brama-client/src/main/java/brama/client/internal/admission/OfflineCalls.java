@@ -5,6 +5,7 @@ import static brama.client.internal.base.Clock.NEVER;
 
 import brama.client.State;
 import brama.client.internal.admission.items.Outcomes.Taken;
+import brama.client.internal.admission.offline.OfflineBreaker;
 import brama.client.internal.admission.view.View;
 import brama.client.internal.admission.view.View.Admit;
 import brama.client.internal.base.Clock;

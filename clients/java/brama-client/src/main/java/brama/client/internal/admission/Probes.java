@@ -5,6 +5,8 @@ import static brama.client.internal.base.Clock.SECOND;
 
 import brama.client.Outcome;
 import brama.client.State;
+import brama.client.internal.admission.offline.OfflineBreaker;
+import brama.client.internal.admission.rejection.Siblings;
 import brama.client.internal.admission.view.View.Admit;
 import java.util.ArrayList;
 import java.util.List;

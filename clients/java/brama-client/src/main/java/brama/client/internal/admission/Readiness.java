@@ -5,6 +5,8 @@ import static brama.client.internal.base.Clock.SECOND;
 
 import brama.client.Mode;
 import brama.client.State;
+import brama.client.internal.admission.context.ViewSource;
+import brama.client.internal.admission.offline.OfflineBreaker;
 import brama.client.internal.admission.view.View;
 import brama.client.internal.admission.view.View.Admit;
 import brama.client.internal.base.OfflineChoice;

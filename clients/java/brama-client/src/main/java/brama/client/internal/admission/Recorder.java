@@ -5,10 +5,13 @@ import static brama.client.internal.base.Clock.NEVER;
 
 import brama.client.Outcome;
 import brama.client.State;
+import brama.client.internal.admission.context.GateContext;
 import brama.client.internal.admission.items.Outcomes;
 import brama.client.internal.admission.items.Outcomes.Item;
 import brama.client.internal.admission.items.Outcomes.Taken;
 import brama.client.internal.admission.items.Tally.Kind;
+import brama.client.internal.admission.offline.OfflineBreaker;
+import brama.client.internal.admission.offline.RateWindow;
 import brama.client.internal.admission.view.Origin;
 import brama.client.internal.admission.view.View;
 import brama.client.internal.admission.view.View.Reporting;

@@ -4,6 +4,7 @@ import static brama.client.internal.base.Clock.NEVER;
 import static brama.client.internal.base.Clock.SECOND;
 import static java.util.Objects.requireNonNullElse;
 
+import brama.client.internal.admission.context.GateContext;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
 import java.util.HashSet;

@@ -5,6 +5,7 @@ import brama.client.Circuit;
 import brama.client.Failure;
 import brama.client.Outcome;
 import brama.client.RejectedException;
+import brama.client.internal.admission.context.Handle;
 import brama.client.internal.admission.view.Origin;
 import brama.client.internal.base.Checks;
 import brama.client.internal.base.Clock;

@@ -5,6 +5,7 @@ import static brama.client.internal.base.Clock.NEVER;
 import static brama.client.internal.base.Clock.SECOND;
 
 import brama.client.internal.admission.items.Outcomes.Taken;
+import brama.client.internal.admission.rejection.Throttle;
 import brama.client.internal.base.Json;
 import java.util.List;
 import java.util.concurrent.atomic.LongAdder;

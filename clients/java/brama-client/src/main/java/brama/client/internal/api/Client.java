@@ -8,7 +8,7 @@ import brama.client.EventFilter;
 import brama.client.Health;
 import brama.client.Subscription;
 import brama.client.internal.admission.Gate;
-import brama.client.internal.admission.Handle;
+import brama.client.internal.admission.context.Handle;
 import brama.client.internal.base.Checks;
 import brama.client.internal.base.Clock;
 import brama.client.internal.outcome.Classifier;

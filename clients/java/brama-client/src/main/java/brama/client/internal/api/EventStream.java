@@ -10,7 +10,7 @@ import brama.client.Event;
 import brama.client.EventFilter;
 import brama.client.Snapshot;
 import brama.client.Subscription;
-import brama.client.internal.admission.GateContext;
+import brama.client.internal.admission.context.GateContext;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
 import brama.client.internal.base.Signal;

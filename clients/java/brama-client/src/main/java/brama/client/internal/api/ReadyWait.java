@@ -1,7 +1,7 @@
 package brama.client.internal.api;
 
 import brama.client.internal.admission.Gate;
-import brama.client.internal.admission.Handle;
+import brama.client.internal.admission.context.Handle;
 import brama.client.internal.base.Signal;
 import brama.client.internal.session.ClientRuntime;
 import java.lang.ref.Reference;

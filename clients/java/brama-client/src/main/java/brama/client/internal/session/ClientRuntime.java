@@ -6,8 +6,8 @@ import static brama.client.internal.base.Clock.SECOND;
 
 import brama.client.CircuitName;
 import brama.client.internal.admission.Gate;
-import brama.client.internal.admission.GateContext;
-import brama.client.internal.admission.Uplink;
+import brama.client.internal.admission.context.GateContext;
+import brama.client.internal.admission.context.Uplink;
 import brama.client.internal.base.ClientStatus;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Exceptions;

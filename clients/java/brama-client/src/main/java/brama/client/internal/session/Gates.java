@@ -6,7 +6,7 @@ import brama.client.CircuitName;
 import brama.client.Snapshot;
 import brama.client.State;
 import brama.client.internal.admission.Gate;
-import brama.client.internal.admission.ViewSource;
+import brama.client.internal.admission.context.ViewSource;
 import brama.client.internal.base.Checks;
 import brama.client.internal.base.Clock;
 import brama.client.internal.outcome.Reason;

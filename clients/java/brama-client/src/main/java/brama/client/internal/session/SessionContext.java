@@ -1,6 +1,6 @@
 package brama.client.internal.session;
 
-import brama.client.internal.admission.GateContext;
+import brama.client.internal.admission.context.GateContext;
 import brama.client.internal.base.ClientStatus;
 import brama.client.internal.base.Exceptions;
 import brama.client.internal.base.Log;

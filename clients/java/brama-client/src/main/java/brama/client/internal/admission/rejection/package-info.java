@@ -1,4 +1,4 @@
-/** What a rejected call is told, and what the log says about it. */
+/** When calls are rejected instead of waiting, what they are told, and what the log says. */
 @NullMarked
 package brama.client.internal.admission.rejection;
 

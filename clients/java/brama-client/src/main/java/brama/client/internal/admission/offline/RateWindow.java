@@ -1,4 +1,4 @@
-package brama.client.internal.admission;
+package brama.client.internal.admission.offline;
 
 import brama.client.internal.admission.view.View;
 
@@ -7,7 +7,7 @@ import brama.client.internal.admission.view.View;
  * breaker. The window has ten steps with one bucket each, so its memory is constant. See "When to
  * report" in docs/internals/mechanisms.md.
  */
-final class RateWindow {
+public final class RateWindow {
   private static final int STEPS = 10;
 
   private final long[] calls = new long[STEPS];
@@ -20,7 +20,7 @@ final class RateWindow {
   private long allFailures;
 
   /** Counts calls. Returns whether the window now has both the minimum of calls and the rate. */
-  boolean add(long count, boolean failed, View.Rules rules, long now) {
+  public boolean add(long count, boolean failed, View.Rules rules, long now) {
     long current = Math.max(now, 0) / (rules.window() / STEPS);
     // Empty the buckets of the steps that have passed. A time that is one step behind can come from
     // a slower thread, and counts in the newest bucket. A time further behind means that the policy
@@ -40,12 +40,12 @@ final class RateWindow {
    * Returns whether the rate is reached if the missing calls up to the minimum succeed. Then even a
    * success can complete the rule.
    */
-  boolean isHigh(View.Rules rules) {
+  public boolean isHigh(View.Rules rules) {
     return allFailures > 0
         && (double) allFailures / (double) Math.max(allCalls, rules.minCalls()) >= rules.rate();
   }
 
-  void clear() {
+  public void clear() {
     for (int i = 0; i < STEPS; i++) {
       empty(i);
     }

@@ -1,4 +1,4 @@
-package brama.client.internal.admission;
+package brama.client.internal.admission.context;
 
 import brama.client.CircuitName;
 

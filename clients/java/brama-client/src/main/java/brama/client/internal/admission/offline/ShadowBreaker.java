@@ -1,4 +1,4 @@
-package brama.client.internal.admission;
+package brama.client.internal.admission.offline;
 
 import static brama.client.internal.base.Clock.NEVER;
 import static brama.client.internal.base.Clock.SECOND;
@@ -16,7 +16,7 @@ import brama.client.internal.admission.view.View.Rules;
  *
  * <p>Needs the gate's lock. See "Own breaker" in docs/internals/mechanisms.md.
  */
-final class ShadowBreaker {
+public final class ShadowBreaker {
   /** The time between probes while the real failures are below the threshold. */
   private static final long SHORT_PAUSE = 5 * SECOND;
 
@@ -35,7 +35,7 @@ final class ShadowBreaker {
    */
   private long windowUntil = -NEVER;
 
-  void close() {
+  public void close() {
     attempts = 0;
     failures = 0;
     probeAt = -NEVER;
@@ -43,7 +43,7 @@ final class ShadowBreaker {
   }
 
   /** Counts calls. They have failed if {@code failed} is true, and otherwise were rejected. */
-  void add(long calls, boolean failed, Rules rules, long now) {
+  public void add(long calls, boolean failed, Rules rules, long now) {
     failures += failed ? calls : 0;
     if (now < probeAt) {
       return;
@@ -59,12 +59,12 @@ final class ShadowBreaker {
   }
 
   /** Opens the shadow breaker, by counting as many real failures as its threshold. */
-  void open(Rules rules, long now) {
+  public void open(Rules rules, long now) {
     add(limit(rules), true, rules, now);
   }
 
   /** Returns when the offline breaker may probe again, if it opens now. */
-  long retryAt(Rules rules, long now) {
+  public long retryAt(Rules rules, long now) {
     long until = Math.max(now + SHORT_PAUSE, failures >= limit(rules) ? probeAt : now);
     return rules.open() >= NEVER ? now + rules.open() : Math.min(now + rules.open(), until);
   }

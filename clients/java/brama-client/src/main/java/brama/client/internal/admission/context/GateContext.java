@@ -1,4 +1,4 @@
-package brama.client.internal.admission;
+package brama.client.internal.admission.context;
 
 import static brama.client.internal.base.Clock.SECOND;
 
@@ -25,16 +25,16 @@ public final class GateContext {
   /** For this long after an answer without a quorum, the client assumes that there is none. */
   private static final long NO_QUORUM_MEMORY = 5 * SECOND;
 
-  final Settings settings;
-  final Log log;
+  public final Settings settings;
+  public final Log log;
 
-  final Stalls stalls;
+  public final Stalls stalls;
 
-  final ClientStatus status;
+  public final ClientStatus status;
 
-  final Pace pace;
+  public final Pace pace;
 
-  final Uplink uplink;
+  public final Uplink uplink;
 
   public final RejectionLog rejections;
   public final Set<Subscriber> subscriptions = ConcurrentHashMap.newKeySet();

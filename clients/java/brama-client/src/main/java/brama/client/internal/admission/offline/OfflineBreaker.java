@@ -1,4 +1,4 @@
-package brama.client.internal.admission;
+package brama.client.internal.admission.offline;
 
 import static brama.client.internal.base.Clock.NEVER;
 
@@ -6,16 +6,16 @@ import brama.client.State;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The state of the breaker that decides without the cluster. {@link Decide} admits calls by it, and
- * {@link Recorder} opens and closes it. Needs the gate's lock. See "Offline breaker" in
+ * The state of the breaker that decides without the cluster. {@code Decide} admits calls by it, and
+ * {@code Recorder} opens and closes it. Needs the gate's lock. See "Offline breaker" in
  * docs/internals/mechanisms.md.
  */
 public final class OfflineBreaker {
-  final RateWindow window = new RateWindow();
+  public final RateWindow window = new RateWindow();
 
   public State state = State.CLOSED;
 
-  @Nullable String reason;
+  public @Nullable String reason;
 
   /**
    * When the open breaker becomes half-open, or when another call may replace the running probe.
@@ -23,24 +23,24 @@ public final class OfflineBreaker {
   public long retryAt = NEVER;
 
   /** The ticket of the running probe. While it is set, no other call can be a probe. */
-  @Nullable Object probe;
+  public @Nullable Object probe;
 
   /** Is replaced at each change of the state, so that an earlier probe cannot close the breaker. */
-  Object period = new Object();
+  public Object period = new Object();
 
   /** Is replaced only when the breaker closes, however many probes fail. */
-  Object outage = new Object();
+  public Object outage = new Object();
 
   /**
    * Whether a view, a hold or a suspension has opened it. {@link ShadowBreaker} then times probes.
    */
-  boolean inherited;
+  public boolean inherited;
 
   public void open(@Nullable String why, long until) {
     enter(State.OPEN, why, until);
   }
 
-  void inherit(@Nullable String why, long until) {
+  public void inherit(@Nullable String why, long until) {
     open(why, until);
     inherited = true;
   }
@@ -52,7 +52,7 @@ public final class OfflineBreaker {
   }
 
   /** Lets the next call probe, if the open time is over or the running probe takes too long. */
-  void advance(long now) {
+  public void advance(long now) {
     if (now >= retryAt && state == State.HALF_OPEN) {
       freeSlot();
     } else if (now >= retryAt) {
@@ -60,7 +60,7 @@ public final class OfflineBreaker {
     }
   }
 
-  void freeSlot() {
+  public void freeSlot() {
     probe = null;
     retryAt = NEVER;
   }

@@ -1,4 +1,4 @@
-package brama.client.internal.admission;
+package brama.client.internal.admission.rejection;
 
 import static brama.client.internal.base.Clock.MILLI;
 import static brama.client.internal.base.Clock.NEVER;
@@ -8,9 +8,9 @@ import static brama.client.internal.base.Clock.SECOND;
  * Throttles the calls of this process while all are cancelled after the same wait. Needs the gate's
  * lock. See "Cancelled calls" in docs/internals/mechanisms.md.
  */
-final class Throttle {
+public final class Throttle {
   /** A call that is cancelled within this time has not waited for an answer. */
-  static final long MIN_WAIT = 250 * MILLI;
+  public static final long MIN_WAIT = 250 * MILLI;
 
   /** Calls that begin or end within this time count once. Equal waits can differ by as much. */
   private static final long TOGETHER = 50 * MILLI;
@@ -28,7 +28,7 @@ final class Throttle {
   private static final long MAX_INTERVAL = 2 * SECOND;
 
   /** When the last call was admitted, while it still runs. */
-  long admittedAt = -NEVER;
+  public long admittedAt = -NEVER;
 
   private long count;
   private long changes;
@@ -39,17 +39,17 @@ final class Throttle {
   private long lastBegan;
   private long lastEnded;
 
-  boolean isOn() {
+  public boolean isOn() {
     return count >= (changes < SCATTERED_CHANGES ? EQUAL_WAITS : 2 * EQUAL_WAITS);
   }
 
   /** Returns when the next call can pass. */
-  long nextAt() {
+  public long nextAt() {
     return admittedAt + Math.min(shortest, MAX_INTERVAL);
   }
 
   /** Counts a call that is cancelled after at least {@link #MIN_WAIT}. */
-  void onCancel(long began, long wait) {
+  public void onCancel(long began, long wait) {
     // So a loop that makes one call after another is never rejected.
     if (began >= admittedAt) {
       admittedAt = -NEVER;
@@ -69,7 +69,7 @@ final class Throttle {
   }
 
   /** Follows a call that has ended without an answer, but not after the same wait. */
-  void onOtherEnd() {
+  public void onOtherEnd() {
     changes += count > 0 ? 1 : 0;
     count = 0;
   }

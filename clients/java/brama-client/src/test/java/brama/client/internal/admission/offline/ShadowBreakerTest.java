@@ -1,4 +1,4 @@
-package brama.client.internal.admission;
+package brama.client.internal.admission.offline;
 
 import static brama.client.internal.base.Clock.NEVER;
 import static brama.client.internal.base.Clock.SECOND;

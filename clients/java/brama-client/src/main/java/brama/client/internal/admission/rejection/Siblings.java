@@ -1,4 +1,4 @@
-package brama.client.internal.admission;
+package brama.client.internal.admission.rejection;
 
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 

@@ -1,4 +1,4 @@
-package brama.client.internal.admission;
+package brama.client.internal.admission.context;
 
 /**
  * What a gate needs from its feed. No method waits, or takes the lock of a gate. Times are in
