@@ -236,7 +236,7 @@ final class ClusterTest {
       gate.change(
           () -> {
             errors.forEach(error -> circuit.pastCall(Duration.ZERO).fail(error));
-            gate.recorder.outcomes.expire(Clock.NEVER);
+            gate.buffer.outcomes.expire(Clock.NEVER);
           });
       var status = circuit.status().join();
       assertEquals(4, status.failures());

@@ -147,7 +147,7 @@ final class FactsTest {
   private final Json view = Json.of("admit", "all", "generation", 1);
 
   private List<Json> itemsOf(Throwable... errors) {
-    return gateAfter(errors).recorder.take(true, 0).stream().map(Outcomes.Taken::item).toList();
+    return gateAfter(errors).buffer.take(true, 0).stream().map(Outcomes.Taken::item).toList();
   }
 
   private Gate gateAfter(Throwable... errors) {
@@ -298,7 +298,7 @@ final class FactsTest {
         i ->
             new CompositeException(
                 new Refusal(400, "c" + i), new BulkWrite(), new DatabaseError()));
-    var items = gateAfter(groups).recorder.take(true, 0);
+    var items = gateAfter(groups).buffer.take(true, 0);
     FactCounts.trim(items);
     assertFalse(items.get(0).item().has("facts"));
     assertEquals(1000 % 16, items.get(items.size() - 1).item().list("facts").size());
@@ -338,11 +338,11 @@ final class FactsTest {
                 .toArray(Throwable[]::new));
     for (int generation = 2; generation < 42; generation++) {
       var cause = new Cause("", "", "Error" + generation % 20, null);
-      var item = gate.recorder.outcomes.itemFor(generation, "", null, cause, 0);
+      var item = gate.buffer.outcomes.itemFor(generation, "", null, cause, 0);
       item.add(Tally.Kind.FAILURES, 1, cause, false);
     }
-    gate.recorder.outcomes.expire(Clock.NEVER);
-    var items = gate.recorder.take(true, 0);
+    gate.buffer.outcomes.expire(Clock.NEVER);
+    var items = gate.buffer.take(true, 0);
     assertEquals(1, items.size());
     Json old = Json.parse(Json.write(items.get(0).item()));
     assertEquals(0, old.integer("generation", -1));
@@ -362,10 +362,10 @@ final class FactsTest {
     Gate gate = gateAfter(new Refusal(402, "expired_card"));
     for (int status = 500; status < 516; status++) {
       var cause = new Cause("", "", String.valueOf(status), null);
-      gate.recorder.outcomes.old().add(Tally.Kind.FAILURES, 1, cause, false);
+      gate.buffer.outcomes.old().add(Tally.Kind.FAILURES, 1, cause, false);
     }
-    gate.recorder.outcomes.expire(Clock.NEVER);
-    Json old = gate.recorder.take(true, 0).get(0).item();
+    gate.buffer.outcomes.expire(Clock.NEVER);
+    Json old = gate.buffer.take(true, 0).get(0).item();
     assertEquals(16, old.object("classes").map().size());
     assertEquals(1, old.objects("facts").size());
     assertFalse(old.objects("facts").get(0).has("class"));

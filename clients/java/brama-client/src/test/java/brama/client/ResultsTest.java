@@ -39,7 +39,7 @@ final class ResultsTest {
         unstarted.guardOf(gate, new Handle(unstarted.classifier(circuit.rules()), gate), null);
     IntStream.of(statuses)
         .forEach(status -> guard.call(() -> new CannedResponse(status, Map.of())));
-    return Json.parse(Json.write(gate.recorder.take(true, Clock.read()).get(0).item()));
+    return Json.parse(Json.write(gate.buffer.take(true, Clock.read()).get(0).item()));
   }
 
   @Test

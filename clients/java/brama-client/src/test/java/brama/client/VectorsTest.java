@@ -124,7 +124,7 @@ final class VectorsTest {
         now += MILLI;
         if (step.has("report")) {
           var items =
-              gate.recorder.take("regular".equals(step.text("report")), now).stream()
+              gate.buffer.take("regular".equals(step.text("report")), now).stream()
                   .map(Outcomes.Taken::item)
                   .toList();
           assertEquals(

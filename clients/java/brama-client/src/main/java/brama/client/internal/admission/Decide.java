@@ -257,7 +257,7 @@ public final class Decide {
   /** Counts a call that an adapter has rejected. It is logged only if the gate rejects too. */
   public static void countOutsideRejection(Gate gate) {
     long now = Clock.read();
-    gate.recorder.countRejection();
+    gate.buffer.addRejection();
     gate.readiness.onRejected(now, now);
     if (!gate.admitsAll(now)) {
       RejectionKind cause =
@@ -298,7 +298,7 @@ public final class Decide {
     caller.cause = cause;
     caller.explanation = caller.cause.explain(gate.view);
     gate.context.rejections.note(gate.rejections, caller.cause, caller.explanation, now);
-    gate.recorder.countRejection();
+    gate.buffer.addRejection();
     gate.readiness.onRejected(retryAt, now);
     // The shadow breaker learns only of the calls that were rejected because of failures.
     if (caller.cause != RejectionKind.FORCED

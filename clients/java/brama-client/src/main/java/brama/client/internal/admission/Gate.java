@@ -43,8 +43,9 @@ public final class Gate extends GateState {
   public final Load load = new Load();
   public final Probes probes = new Probes(this);
   public final OfflineCalls offlineCalls = new OfflineCalls(this);
-  public final Recorder recorder = new Recorder(this, lane, load, probes, offlineCalls);
-  public final Permits permits = new Permits(this, recorder, offlineCalls);
+  public final ReportBuffer buffer = new ReportBuffer(this, load, probes, offlineCalls);
+  public final Recorder recorder = new Recorder(this, lane, probes, offlineCalls, buffer);
+  public final Permits permits = new Permits(this, buffer, offlineCalls);
   public final Registration registration = new Registration(this, this::setView);
   public final LastKnownMode lastKnownMode = new LastKnownMode(this, this::setView);
   public final Readiness readiness = new Readiness(this, lane, probes, registration, lastKnownMode);
@@ -121,7 +122,7 @@ public final class Gate extends GateState {
       change(
           () -> {
             permits.returnOldPermit(now);
-            recorder.ringAlarm(now);
+            recorder.rateAlarm.fireIfDue(now);
           });
     }
   }
@@ -160,7 +161,7 @@ public final class Gate extends GateState {
         Math.max(view.generation, 0),
         local == null ? view.reason : local.reason,
         Clock.timeUntil(retryAt, now),
-        recorder.failureCount(),
+        recorder.consecutiveFailures.count(),
         local == null ? view.admittedShare(now) : 1,
         local == null && !context.status.isAlone());
   }
@@ -171,7 +172,7 @@ public final class Gate extends GateState {
     if (message.has("report") && (fromStream || !streamed)) {
       report = Reporting.of(message.object("report"));
       streamed = fromStream;
-      recorder.reportNextSuccess |= report.nextSuccess();
+      recorder.consecutiveFailures.reportNextSuccess |= report.nextSuccess();
       context.uplink.reportWithin(report.every());
     }
     if (message.integer("revision", 0) >= revision) {
@@ -245,7 +246,7 @@ public final class Gate extends GateState {
 
   public void endHold() {
     hold = null;
-    recorder.runs.clear();
+    recorder.consecutiveFailures.clear();
   }
 
   /** Notes that the cluster has answered the last report. A hold that waits for it ends. */
@@ -273,7 +274,7 @@ public final class Gate extends GateState {
     revision = 0;
     lastSuspension = 0;
     // The waiting outcomes count only in the new cluster's statistics, and change no state.
-    recorder.outcomes.expire(NEVER);
+    buffer.outcomes.expire(NEVER);
     lastKnownMode.forget();
     offlineCalls.forget();
     registration.onNewCluster();
@@ -322,7 +323,7 @@ public final class Gate extends GateState {
       // While calls fail in a row, their count changes, so the lane keeps no snapshot.
       long until = source == null ? NEVER : source.freshUntil();
       double share = recorder.lockedShare();
-      boolean fails = !recorder.runs.isEmpty();
+      boolean fails = !recorder.consecutiveFailures.isEmpty();
       if (open == null || !open.is(view, until, share, fails)) {
         lane.set(new Lane.Open(origin(), view, until, share, fails ? null : snapshot(now)));
       }
@@ -330,7 +331,7 @@ public final class Gate extends GateState {
       lane.set(null);
     }
     // The earliest time at which `tick` has work.
-    long next = Math.min(permits.permitUntil(), recorder.alarmAt);
+    long next = Math.min(permits.permitUntil(), recorder.rateAlarm.dueAt);
     if (local != null) {
       next = Math.min(next, local.retryAt);
     } else if (hold != null) {

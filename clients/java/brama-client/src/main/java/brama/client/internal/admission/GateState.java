@@ -16,6 +16,7 @@ import brama.client.internal.admission.view.View.Admit;
 import brama.client.internal.admission.view.View.Reporting;
 import brama.client.internal.base.Json;
 import brama.client.internal.base.OfflineChoice;
+import brama.client.internal.outcome.Cause;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -116,6 +117,11 @@ public abstract class GateState {
   /** Returns whether the circuit is adaptive, by its view or else by the declared policy. */
   boolean isAdaptive() {
     return report.load() || view.declaresAdaptive;
+  }
+
+  /** Returns whether a failure is a client error, such as a 404, for which no user has a rule. */
+  boolean excuses(Cause failure) {
+    return failure.isClientError(isAdaptive()) && !view.hasStatedRule(failure.errorClass());
   }
 
   /** Returns whether the throttle decides about the calls. */

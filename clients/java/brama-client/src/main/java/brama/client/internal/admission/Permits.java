@@ -27,13 +27,13 @@ public final class Permits {
   public volatile long keepFor = KEEP_PERMIT;
 
   private final GateState gate;
-  private final Recorder recorder;
+  private final ReportBuffer buffer;
   private final OfflineCalls offlineCalls;
   private @Nullable Permit permit;
 
-  Permits(GateState gate, Recorder recorder, OfflineCalls offlineCalls) {
+  Permits(GateState gate, ReportBuffer buffer, OfflineCalls offlineCalls) {
     this.gate = gate;
-    this.recorder = recorder;
+    this.buffer = buffer;
     this.offlineCalls = offlineCalls;
   }
 
@@ -62,7 +62,7 @@ public final class Permits {
   /** Gives the permit back if it has waited for a second, or if the generation has changed. */
   public void returnOldPermit(long now) {
     if (permit != null && (now >= permit.until || !permit.origin.equals(gate.origin()))) {
-      recorder.returnPermit(permit.origin, permit.id);
+      buffer.returnPermit(permit.origin, permit.id);
       permit = null;
     }
   }

@@ -87,7 +87,7 @@ final class Commands {
 
   private static Status ownStatus(Gate gate) {
     Snapshot own = gate.snapshot(Clock.read());
-    Tally sum = gate.recorder.outcomes.sumOfOld();
+    Tally sum = gate.buffer.outcomes.sumOfOld();
     String condition = conditionOf(own);
     boolean fails = condition.equals("healthy") && own.failureCount() > 0;
     return new Status(

@@ -141,7 +141,7 @@ public final class Gates {
 
   private boolean isDispensable(Entry entry, boolean isOld) {
     long now = Clock.read();
-    if (entry.feed != null && !entry.gate.recorder.outcomes.isEmpty()) {
+    if (entry.feed != null && !entry.gate.buffer.outcomes.isEmpty()) {
       // Without a cluster, outcomes can wait for ever, and memory would grow with the names.
       return isOld && now >= entry.feed.offlineAt();
     }

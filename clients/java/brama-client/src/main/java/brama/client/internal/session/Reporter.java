@@ -151,7 +151,7 @@ public final class Reporter {
     long count = 0;
     List<Taken> taken;
     do {
-      taken = gate.get(() -> gate.recorder.take(true, Clock.read()));
+      taken = gate.get(() -> gate.buffer.take(true, Clock.read()));
       count += taken.stream().mapToLong(Taken::size).sum();
     } while (!taken.isEmpty());
     return count;
@@ -234,7 +234,7 @@ public final class Reporter {
     while (gates.hasNext() && items < BATCH_ITEMS && characters < BATCH_CHARACTERS) {
       var next = gates.next();
       Gate gate = next.getKey();
-      List<Taken> taken = gate.get(() -> gate.recorder.take(next.getValue(), now));
+      List<Taken> taken = gate.get(() -> gate.buffer.take(next.getValue(), now));
       if (!taken.isEmpty()) {
         batch.put(gate, taken);
         items += taken.size();
@@ -318,7 +318,7 @@ public final class Reporter {
     long now = context.stalls().now();
     batch.forEach(
         (gate, items) -> {
-          long before = gate.get(() -> gate.recorder.oldBefore(now));
+          long before = gate.get(() -> gate.buffer.oldBefore(now));
           for (Taken taken : items) {
             if (taken.began() < before && !taken.item().has("permit_id")) {
               taken.item().put("generation", 0);

@@ -133,7 +133,7 @@ public final class Requester {
           }
           if (!result.has("answer")) {
             if (unsure || Exceptions.UNKNOWN.equals(result.object("error").text("reason"))) {
-              gate.recorder.returnPermit(Origin.NO_VIEW, id);
+              gate.buffer.returnPermit(Origin.NO_VIEW, id);
             }
             gate.permits.onNoAnswer(askedAt, MIN_PAUSE, now);
             return;
