@@ -94,10 +94,13 @@ class OfflineTest {
   }
 
   @Test
-  void aGoodProbeClosesTheCircuitOfTheFleet() throws Exception {
-    Thread.sleep(1000); // The node must be sure that the probe began after the open period.
+  void afterAnOfflineRecoveryTheNextCallClosesTheCircuitOfTheFleet() throws Exception {
     breaker.executeRunnable(() -> {});
+    await(CLOSED, breaker::getState);
     link.set(Condition.UP);
+    await(HALF_OPEN, breaker::getState);
+    await(true, breaker::tryAcquirePermission);
+    breaker.onSuccess(0, NANOSECONDS);
     await("healthy", () -> Cluster.status(SCOPE, breaker.getName()).replicatedCondition());
   }
 

@@ -107,10 +107,6 @@ public abstract class CallState {
     }
   }
 
-  boolean hasStatedDuration() {
-    return stated >= 0;
-  }
-
   long duration(long now) {
     return stated >= 0 ? stated : Math.max(now - began, 0);
   }

@@ -42,10 +42,9 @@ public final class Gate extends GateState {
   public final RunningCalls running = new RunningCalls();
   public final Load load = new Load();
   public final Probes probes = new Probes(this);
-  public final OfflineCalls offlineCalls = new OfflineCalls(this);
-  public final ReportBuffer buffer = new ReportBuffer(this, load, probes, offlineCalls);
-  public final Recorder recorder = new Recorder(this, lane, probes, offlineCalls, buffer);
-  public final Permits permits = new Permits(this, buffer, offlineCalls);
+  public final ReportBuffer buffer = new ReportBuffer(this, load, probes);
+  public final Recorder recorder = new Recorder(this, lane, probes, buffer);
+  public final Permits permits = new Permits(this, buffer);
   public final Registration registration = new Registration(this, this::setView);
   public final LastKnownMode lastKnownMode = new LastKnownMode(this, this::setView);
   public final Readiness readiness = new Readiness(this, lane, probes, registration, lastKnownMode);
@@ -180,10 +179,6 @@ public final class Gate extends GateState {
       tag = message.text("tag", "");
       setView(message, now);
       lastKnownMode.onView();
-      // The arrival of a view does not show that requests for permits get answers.
-      if (now < unansweredAt) {
-        offlineCalls.onOnline();
-      }
       registration.onView(revision, message.is("unregistered"));
       Json suspension = message.object("suspension");
       if (suspension.integer("revision", 0) != lastSuspension
@@ -276,7 +271,6 @@ public final class Gate extends GateState {
     // The waiting outcomes count only in the new cluster's statistics, and change no state.
     buffer.outcomes.expire(NEVER);
     lastKnownMode.forget();
-    offlineCalls.forget();
     registration.onNewCluster();
   }
 

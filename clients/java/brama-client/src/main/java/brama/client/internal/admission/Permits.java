@@ -28,13 +28,11 @@ public final class Permits {
 
   private final GateState gate;
   private final ReportBuffer buffer;
-  private final OfflineCalls offlineCalls;
   private @Nullable Permit permit;
 
-  Permits(GateState gate, ReportBuffer buffer, OfflineCalls offlineCalls) {
+  Permits(GateState gate, ReportBuffer buffer) {
     this.gate = gate;
     this.buffer = buffer;
-    this.offlineCalls = offlineCalls;
   }
 
   /** Takes the cluster's answer. {@code origin} is null if it has refused. */
@@ -42,7 +40,6 @@ public final class Permits {
     returnOldPermit(NEVER);
     askAt = nextAskAt;
     gate.unansweredAt = NEVER;
-    offlineCalls.onOnline();
     permit = origin == null ? null : new Permit(origin, id, now + keepFor);
     returnOldPermit(now);
   }

@@ -40,16 +40,13 @@ public final class Recorder {
   private final GateState gate;
   private final Lane lane;
   private final Probes probes;
-  private final OfflineCalls offlineCalls;
   private final ReportBuffer buffer;
   private final OfflineRecorder offline;
 
-  Recorder(
-      GateState gate, Lane lane, Probes probes, OfflineCalls offlineCalls, ReportBuffer buffer) {
+  Recorder(GateState gate, Lane lane, Probes probes, ReportBuffer buffer) {
     this.gate = gate;
     this.lane = lane;
     this.probes = probes;
-    this.offlineCalls = offlineCalls;
     this.buffer = buffer;
     consecutiveFailures = new ConsecutiveFailures(gate, buffer);
     rateAlarm = new RateAlarm(buffer);
@@ -99,9 +96,6 @@ public final class Recorder {
     if (realFailure != null) {
       ticket.onFailed(now);
       gate.rejections.onFailure(realFailure, now);
-      offlineCalls.onFailure(now);
-    } else if (!wasSlow) {
-      offlineCalls.onSuccess(ticket, now);
     }
     // A permit gets only one outcome. For a slow probe, that was "slow".
     if (!wasSlow || ticket.permit.isEmpty()) {
@@ -120,7 +114,6 @@ public final class Recorder {
       long time =
           Math.max(Math.min(gate.context.stalls.tickedAt, Clock.read()), buffer.recoveredAt);
       buffer.expire(time);
-      offlineCalls.addSuccesses(count);
       gate.unanswered.onAnswers(count);
       countResult(new Calls(lane.origin, "", false, count, 0), null, 1, time);
     }

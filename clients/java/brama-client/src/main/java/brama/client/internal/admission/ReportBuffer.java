@@ -42,16 +42,14 @@ public final class ReportBuffer {
   private final GateState gate;
   private final Load load;
   private final Probes probes;
-  private final OfflineCalls offlineCalls;
 
   /** One bit for each {@link Flush} that has been requested since the last report. */
   private int requested;
 
-  ReportBuffer(GateState gate, Load load, Probes probes, OfflineCalls offlineCalls) {
+  ReportBuffer(GateState gate, Load load, Probes probes) {
     this.gate = gate;
     this.load = load;
     this.probes = probes;
-    this.offlineCalls = offlineCalls;
   }
 
   /** Adds successes or a failure, and returns their item. */
@@ -152,7 +150,6 @@ public final class ReportBuffer {
     double share = Sampler.share(gate.report, gate.context.pace);
     Json state = gate.report.load() ? load.state(share, now) : null;
     items.forEach(taken -> taken.item().put("load", state));
-    offlineCalls.addTo(items);
     if (regular) {
       gate.unanswered.addTo(items, now);
     }

@@ -142,8 +142,8 @@ abstract class Feed implements Gates.Source {
       offlineAt = NEVER;
       context.gateContext().noQuorumAt = -NEVER;
       context.network().connections.forEach(Connection::onMove);
-      // A view whose tag is unchanged does not come again.
-      gates.forEach(gate -> gate.change(gate.offlineCalls::onOnline));
+      // The gates must leave their offline breakers, and an unchanged view does not come again.
+      gates.forEach(Gate::refresh);
     }
   }
 
