@@ -6,8 +6,8 @@ import java.util.concurrent.CompletableFuture;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The answer to a caller. It has a call if the client has admitted it. One with a {@code pending}
- * wait is not final, and does not leave the gate.
+ * Whether a caller is admitted. It has a {@code call} if the Brama client has admitted it. A
+ * decision with a {@code pending} wait is not final, and {@link Gate} never returns one.
  */
 record Decision(boolean admitted, @Nullable Call call, @Nullable Wait pending) {
   /** The wait of a sibling, which asks again after {@code end}. That completes under a lock. */

@@ -20,8 +20,9 @@ import java.util.function.Consumer;
 import java.util.function.LongSupplier;
 
 /**
- * The calls of this process in one state, so that sums over processes are right. It counts like a
- * breaker in METRICS_ONLY, which would make an event for each call to announce the thresholds.
+ * Implements Resilience4j's metrics for one state of a breaker. It counts only this process's
+ * calls, so that a sum over all processes is right. A breaker in METRICS_ONLY could do the same,
+ * but would create an event for each call.
  */
 final class Meter implements CircuitBreaker.Metrics {
   private static final int MOST_REPLAYED = 10_000;

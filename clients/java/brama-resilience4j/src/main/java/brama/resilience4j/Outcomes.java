@@ -25,8 +25,9 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Classifies the end of a call as its configuration says, and tells the events, the metrics, the
- * stand-in and the client. Each method takes the client's call, or null if the caller has none.
+ * Classifies the end of a call by the breaker's configuration, and passes it to the event
+ * consumers, the metrics, the stand-in breaker and the Brama client. Each method takes the client's
+ * call, or null if the caller has none.
  */
 final class Outcomes {
   private static final int MAX_CAUSES = 16;

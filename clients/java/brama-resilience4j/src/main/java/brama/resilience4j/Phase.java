@@ -5,7 +5,7 @@ import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
 import org.jspecify.annotations.Nullable;
 
 /**
- * What holds for the calls of a breaker at one time.
+ * A consistent snapshot of a breaker: its state, its metrics, and who decides about its calls.
  *
  * @param state the state that decides about calls
  * @param shown the state that the program sees: see {@link ShownState}

@@ -6,9 +6,9 @@ import java.util.concurrent.CompletableFuture;
 import org.jspecify.annotations.Nullable;
 
 /**
- * A call that asks for admission. {@link Decide} never blocks: it sets {@link #until} and {@link
- * #change}, and the call asks again with the same object. Times are in nanoseconds. See "Decide" in
- * docs/internals/mechanisms.md.
+ * A call that is asking for admission. {@link Decide} never blocks: if the call must wait, it sets
+ * {@link #until} and {@link #change}, and the call later asks again with the same object. Times are
+ * in nanoseconds. See "Decide" in docs/internals/mechanisms.md.
  */
 public final class Caller {
   final Handle handle;

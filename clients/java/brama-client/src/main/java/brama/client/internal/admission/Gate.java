@@ -30,12 +30,13 @@ import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Connects the parts of one circuit, and chooses whether the view or the offline breaker decides.
- * {@link Decide} admits the calls, and {@link Recorder} counts their ends. See "Gates and views" in
- * docs/internals/mechanisms.md.
+ * Everything that one client knows about one circuit. A gate admits or rejects the circuit's calls
+ * from memory, following the cluster's last view, or the offline breaker while the cluster cannot
+ * decide. {@link Decide} admits the calls, and {@link Recorder} counts their outcomes. See "Gates
+ * and views" in docs/internals/mechanisms.md.
  *
  * <p>One lock guards the gate and its parts, through {@link #get} and {@link #change}. Its holder
- * never waits, runs no code of the program, and takes no lock of another gate.
+ * never waits, runs no application code, and takes no lock of another gate.
  */
 public final class Gate extends GateState {
   public final Lane lane = new Lane(this::refresh);

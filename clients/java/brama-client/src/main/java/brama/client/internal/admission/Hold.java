@@ -1,8 +1,9 @@
 package brama.client.internal.admission;
 
 /**
- * The wait of calls for the cluster's answer to a report of failures. See "Hold" in
- * docs/internals/mechanisms.md.
+ * Makes new calls wait while the cluster decides whether this client's failures open the circuit. A
+ * report takes a round trip, in which a busy process could otherwise send thousands of calls to a
+ * dead dependency. See "Hold" in docs/internals/mechanisms.md.
  */
 final class Hold {
   /** When the offline breaker takes over. */

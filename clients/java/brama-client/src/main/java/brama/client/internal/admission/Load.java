@@ -10,9 +10,9 @@ import brama.client.internal.outcome.Cause;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Counts the running calls of an adaptive circuit, and applies its limit. The methods with a
- * parameter {@code now} need the gate's lock. The others run on the lane too. See "Limit" in
- * docs/internals/mechanisms.md.
+ * Measures the concurrency and latency of an adaptive circuit's calls, and enforces its concurrency
+ * limit. The methods with a parameter {@code now} need the gate's lock. The others also run on the
+ * fast path. See "Limit" in docs/internals/mechanisms.md.
  */
 public final class Load {
   private static final long PERIOD_WITHOUT_LIMIT = 600 * Clock.SECOND;

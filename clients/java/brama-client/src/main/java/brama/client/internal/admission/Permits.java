@@ -8,8 +8,10 @@ import brama.client.internal.admission.view.View.Admit;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Keeps a granted permit until a call takes it, and says when to ask for one. Needs the gate's
- * lock. See "Probes" in docs/internals/mechanisms.md.
+ * A half-open circuit admits only a few probes in the whole fleet, so a client needs a permit from
+ * the cluster for each. This class keeps a granted permit until a call takes it, and limits how
+ * often the client asks for one. Needs the gate's lock. See "Probes" in
+ * docs/internals/mechanisms.md.
  */
 public final class Permits {
   private static final long KEEP_PERMIT = SECOND;

@@ -12,8 +12,10 @@ import java.util.concurrent.atomic.LongAdder;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Counts the calls that get no answer, for the status of the circuit. Its methods need the gate's
- * lock. See "Cancelled calls" in docs/internals/mechanisms.md.
+ * Tracks calls that keep running or are cancelled before the dependency answers. They do not count
+ * as failures, but they can be the only sign of a hang. So they feed the {@link Throttle}, and the
+ * cluster gets their number for the circuit's status. Needs the gate's lock. See "Cancelled calls"
+ * in docs/internals/mechanisms.md.
  */
 final class Unanswered {
   /** Regular reports closer together than this, as by a flush, say nothing about answers. */

@@ -20,7 +20,10 @@ import java.util.function.Consumer;
 import java.util.function.Function;
 import org.jspecify.annotations.Nullable;
 
-/** Makes the handles of a client's circuits, and passes all else to its runtime. */
+/**
+ * Implements the public client. It creates the {@code Circuit} objects, and delegates everything
+ * else to its runtime.
+ */
 public final class Client implements BramaClient {
   /** Makes the builder of a circuit, whose constructor is no API. */
   public interface Builders {

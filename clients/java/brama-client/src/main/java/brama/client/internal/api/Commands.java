@@ -29,8 +29,9 @@ import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Makes the program's own requests, in order and on one connection, however many threads ask. A
- * client without a cluster answers them from its gates.
+ * Sends the application's explicit requests, such as opening a circuit or reading its status. They
+ * go in order over one connection, however many threads make them. A client without a cluster
+ * answers them from its local state.
  */
 final class Commands {
   private final ClientRuntime runtime;

@@ -9,8 +9,9 @@ import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The timeout of a blocking call. It counts the failure at once, since the work can ignore the
- * interrupt. No interrupt reaches the thread after the work has returned.
+ * Enforces the timeout of a blocking call by interrupting its thread. It counts the failure at
+ * once, because the work can ignore the interrupt. No interrupt reaches the thread after the work
+ * has returned.
  */
 final class Deadline {
   private final ReentrantLock lock = new ReentrantLock();

@@ -38,7 +38,10 @@ import java.util.concurrent.CompletionStage;
 import java.util.function.BiConsumer;
 import org.jspecify.annotations.Nullable;
 
-/** A handle of a circuit: runs the program's calls through its gate. */
+/**
+ * Implements {@code Circuit}: asks the circuit's gate for admission, runs the application's work,
+ * and records the outcome.
+ */
 public final class Guard implements Circuit {
   private final Commands commands;
   private final Gate gate;

@@ -8,7 +8,10 @@ import brama.client.internal.admission.Readiness.Stage;
 import brama.client.internal.session.ClientRuntime;
 import org.jspecify.annotations.Nullable;
 
-/** Lets an adapter follow the pauses of a circuit, which its snapshot does not show. */
+/**
+ * Tells an adapter when callers should pause because the circuit would reject their calls. A
+ * snapshot does not show that, since a circuit that is not open can reject calls too.
+ */
 public final class Pauses {
   /** What holds for a circuit at one moment. */
   public record Reading(Snapshot snapshot, Stage stage) {}

@@ -7,7 +7,10 @@ import brama.client.internal.session.ClientRuntime;
 import java.lang.ref.Reference;
 import java.util.concurrent.CompletableFuture;
 
-/** One wait until a circuit is ready. It has at most one timer, and leaves nothing behind. */
+/**
+ * Waits until a circuit is ready for the next call, either by blocking or with a future. It uses at
+ * most one timer, and removes its listener when the wait ends.
+ */
 final class ReadyWait {
   private final Gate gate;
   private final ClientRuntime runtime;

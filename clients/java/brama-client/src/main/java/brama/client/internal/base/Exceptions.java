@@ -7,8 +7,8 @@ import brama.client.Rejection;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Makes the public exceptions. Their constructors are no API, so only their own package can call
- * them.
+ * A factory for the public exceptions. Their constructors are not part of the API, so only their
+ * own package can call them, and it implements this interface.
  */
 public interface Exceptions {
   /** The reason of a request that can have had its effect. */

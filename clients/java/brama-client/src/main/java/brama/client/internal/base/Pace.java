@@ -2,7 +2,10 @@ package brama.client.internal.base;
 
 import static brama.client.internal.base.Clock.SECOND;
 
-/** The field {@code pace} of the nodes' messages: "Fleets of thousands" in protocol.md. */
+/**
+ * A node's instructions to slow down, so that thousands of clients do not overload it. They come in
+ * the field {@code pace} of its messages. See "Fleets of thousands" in protocol.md.
+ */
 public final class Pace {
   private static final long ATTEMPT_TIMEOUT = 2 * SECOND;
 

@@ -16,7 +16,10 @@ import java.util.stream.Stream;
 import javax.net.ssl.SSLContext;
 import org.jspecify.annotations.Nullable;
 
-/** The options of a client over its variables, checked. Times are nanoseconds. */
+/**
+ * The validated settings of a client. An option of the builder overrides its environment variable.
+ * Times are in nanoseconds.
+ */
 public final class Settings {
   private static final Pattern ENDPOINT =
       Pattern.compile("(?:(https?)://)?(\\[[\\da-f:.]+]|[\\w.-]+)(?::(\\d{1,5}))?/?");

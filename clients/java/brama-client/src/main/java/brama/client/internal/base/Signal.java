@@ -3,7 +3,7 @@ package brama.client.internal.base;
 import java.util.concurrent.Semaphore;
 import java.util.concurrent.TimeUnit;
 
-/** Wakes one thread, also if that begins to wait later. */
+/** Wakes one waiting thread. If none is waiting yet, the next wait returns at once. */
 public final class Signal {
   private final Semaphore raised = new Semaphore(0);
 

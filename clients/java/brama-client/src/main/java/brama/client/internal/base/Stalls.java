@@ -8,7 +8,11 @@ import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.locks.ReentrantLock;
 
-/** Notices when the process stands still: "Lost time" in protocol.md. */
+/**
+ * Detects process pauses, such as a long garbage collection or a suspended VM, by a timer that
+ * fires late. Timeouts during a pause are not the dependency's fault, and must not open the circuit
+ * for the whole fleet. See "Lost time" in protocol.md.
+ */
 public final class Stalls {
   public static final long TICK = 100 * MILLI;
 

@@ -14,7 +14,11 @@ import java.util.Map;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
-/** What one error or response holds of a dependency's answer, by the usual names of its parts. */
+/**
+ * Extracts the HTTP status, the error codes and {@code Retry-After} from an error or a response of
+ * any library. The client has no dependencies, so it looks for properties with the names that
+ * libraries usually give them.
+ */
 final class Answer {
   private static final int MAX_HOLDERS = 16;
   private static final int MAX_OF_A_LIST = 3;

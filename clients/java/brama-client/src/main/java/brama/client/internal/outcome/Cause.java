@@ -5,8 +5,9 @@ import java.time.Duration;
 import org.jspecify.annotations.Nullable;
 
 /**
- * A failure as it counts. It keeps no error alive. Few texts are ever sent or logged, so a failing
- * call does not pay for cleaning one.
+ * Describes one failure for counting and reporting, without keeping the exception alive. Few texts
+ * are ever sent or logged, so secrets are removed only then, and a failing call does not pay for
+ * it.
  *
  * @param type the type of the error, which goes before the text; or empty
  * @param text can have secrets, so only {@link #reason} leaves the process

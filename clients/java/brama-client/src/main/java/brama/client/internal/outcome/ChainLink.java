@@ -8,8 +8,9 @@ import java.util.function.Predicate;
 import org.jspecify.annotations.Nullable;
 
 /**
- * What one error says, with a link to the error that it has caused: "A chain" in protocol.md. The
- * members of a group share the links around it, so each error is read once.
+ * The facts of one exception in a chain of causes, with a link to the exception that wraps it. The
+ * members of a group of errors share their outer links, so each exception is read once. See "A
+ * chain" in protocol.md.
  */
 final class ChainLink {
   private static final int MAX_CODES = 4;

@@ -10,7 +10,8 @@ import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 
 /**
- * What the dependency has said in a failure: "Facts" in protocol.md.
+ * The attributes of a failure, such as its HTTP status, error codes and SQLSTATE. The cluster uses
+ * them to tell a client error from an outage. See "Facts" in protocol.md.
  *
  * @param chains one for a plain error, and else one for each member of its group
  * @param duration how long the call ran, if the cluster wants that

@@ -12,8 +12,9 @@ import java.util.List;
 import java.util.regex.Pattern;
 
 /**
- * Whom an error is about. The client has no dependencies, so it knows the errors of libraries by
- * their names. No method throws, whatever the methods of an error do.
+ * Says whether an error is the dependency's fault, a timeout, a cancellation, or the caller's own
+ * problem. The client has no dependencies, so it recognizes the errors of libraries by name. No
+ * method throws, even if the methods of an error do.
  */
 public enum FailureKind {
   DEPENDENCY,

@@ -6,8 +6,9 @@ import java.util.List;
 import java.util.stream.Stream;
 
 /**
- * Finds the members of a group of errors. The suppressed exceptions of any other error are none:
- * they come from its clean-up, or from earlier attempts.
+ * Finds the members of a composite exception, such as that of Reactor. The suppressed exceptions of
+ * any other error do not count as members, because they come from its clean-up or from earlier
+ * attempts.
  */
 final class Groups {
   private Groups() {}

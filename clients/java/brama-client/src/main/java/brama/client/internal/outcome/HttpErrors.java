@@ -8,8 +8,8 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Finds the status that decides the class and the reason of an error. Rules depend on that, so new
- * shapes of errors belong into {@link Answer}.
+ * Finds the HTTP status that gives an error its class and its reason. Users' rules depend on these
+ * classes, so this search must not change. Support for a new library belongs in {@link Answer}.
  */
 final class HttpErrors {
   private static final ClassValue<List<Method>> GETTERS =

@@ -7,7 +7,10 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
 
-/** Makes a text fit for the whole fleet to read: "Reasons" in protocol.md. */
+/**
+ * Removes secrets from the text of an error and shortens it, because the whole fleet can read a
+ * failure's reason. See "Reasons" in protocol.md.
+ */
 public final class Reason {
   private static final int MAX_LINE = 2048;
   private static final int MAX_REASON = 1024;

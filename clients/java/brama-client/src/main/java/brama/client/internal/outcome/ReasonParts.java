@@ -13,8 +13,9 @@ import java.util.StringJoiner;
 import java.util.function.Function;
 
 /**
- * Says what has failed without a word of the error's text: "Reasons" in protocol.md. A group has
- * each part of the first member that has it.
+ * Builds a failure's reason from safe parts, such as a status or an error code, so that none of the
+ * error's message leaves the process. For a group of errors, each part comes from the first member
+ * that has it. See "Reasons" in protocol.md.
  */
 final class ReasonParts {
   private static final int MAX_ERRORS = 32;

@@ -6,7 +6,10 @@ import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
-/** The kinds of results that are more than a success. */
+/**
+ * Classifies the value that a guarded call returns. Most are plain successes, but a response can
+ * have a failing status, and a future, a stream or a query can still fail later.
+ */
 public enum Results {
   PLAIN,
   /** A query or a session that has not asked its database yet. */

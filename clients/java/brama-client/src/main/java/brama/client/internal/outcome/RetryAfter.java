@@ -9,7 +9,9 @@ import java.time.format.DateTimeParseException;
 import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
-/** Reads a time to retry. An invalid one is null. */
+/**
+ * Parses a retry delay, such as the header {@code Retry-After}. Returns null for an invalid one.
+ */
 final class RetryAfter {
   private static final Pattern NUMBER = Pattern.compile("\\d{1,9}(\\.\\d{1,20})?");
 

@@ -14,11 +14,12 @@ import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Reads the parts of unknown objects. The name {@code statuscode} stands for the public {@code
- * getStatusCode()}, {@code statusCode()} and {@code status_code}. What throws is absent.
+ * Reads the properties of objects from unknown libraries by reflection. The name {@code statuscode}
+ * matches the public {@code getStatusCode()}, {@code statusCode()} and {@code status_code}. A
+ * property that throws counts as absent.
  *
- * <p>A program's getter can have effects, such as reading a body. So the field behind it is read in
- * its place: "The search changes no error" in protocol.md.
+ * <p>An application's getter can have side effects, such as consuming a body. So the field behind
+ * it is read instead. See "The search changes no error" in protocol.md.
  */
 final class Shapes {
   /** A getter of a raw body can read it from the network. */

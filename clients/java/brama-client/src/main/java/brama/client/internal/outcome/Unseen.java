@@ -5,7 +5,10 @@ import java.lang.System.Logger.Level;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
-/** Warns once for each type of result whose failures do not count. */
+/**
+ * Warns when a guarded call returns unfinished work, such as a publisher or a stream. Its failure
+ * would come after the call has ended, so the circuit would never see it. Each type is logged once.
+ */
 public final class Unseen {
   private static final int MAX_TYPES = 100;
 

@@ -16,7 +16,10 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 
-/** Keeps the views of up to {@link #MAX_CIRCUITS} circuits current, and knows when it does not. */
+/**
+ * Keeps the views of up to {@link #MAX_CIRCUITS} circuits up to date, and tracks when they count as
+ * offline. {@link Watcher} gets the views from a stream, and {@link Poller} by requests.
+ */
 abstract class Feed implements Gates.Source {
   static final int MAX_CIRCUITS = 1000;
 

@@ -21,8 +21,9 @@ import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The gates of a client. It forgets those of which the program has no handle, call or listener.
- * Many programs ask for a handle at each call, so that happens only after many newer names.
+ * The registry of a client's gates. To bound its memory, it evicts those for which the application
+ * has no {@code Circuit} object, call or listener. Many applications look a circuit up for each
+ * call, so a gate is evicted only after many newer ones were created.
  */
 public final class Gates {
   private static final int MAX_NAME = 255;

@@ -17,8 +17,8 @@ import java.util.concurrent.atomic.AtomicLong;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Reads views from further nodes while its feed gets none. It finds a node with a quorum beside a
- * silent one, or else the newest modes. Its steps run on the timer.
+ * Asks other nodes for views while a feed's own node is silent or has no quorum. It finds a node
+ * with a quorum, or at least the last known modes. Its steps run on the client's timer.
  */
 final class NodeSearch {
   // A node is silent after a third of a call's wait, within these limits.

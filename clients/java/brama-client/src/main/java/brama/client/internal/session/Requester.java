@@ -16,7 +16,10 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Consumer;
 
-/** Asks for what calls wait for: "Probes" and "Register" in protocol.md. */
+/**
+ * Requests probe permits and registers circuits. Calls wait for both, so they have their own thread
+ * and connection, and never queue behind a report. See "Probes" and "Register" in protocol.md.
+ */
 public final class Requester {
   private static final int PER_REQUEST = 16;
   private static final long MIN_PAUSE = 20 * MILLI;

@@ -11,7 +11,10 @@ import java.nio.file.Path;
 import java.security.SecureRandom;
 import java.util.HexFormat;
 
-/** What the nodes learn about this process. Only background threads load it, since it can block. */
+/**
+ * The host name, id and age of this process, which requests tell the nodes. Only background threads
+ * load this class, because its initialization can block.
+ */
 final class ThisProcess {
   static final String HOST = host();
   static final long PID = ProcessHandle.current().pid();

@@ -22,8 +22,9 @@ import javax.net.ssl.SSLSocket;
 import org.jspecify.annotations.Nullable;
 
 /**
- * HTTP/1.1 on one socket. The client of the JDK can neither choose an address of a name, nor work
- * while the common pool is busy. Only closing the socket ends the wait for a response.
+ * A minimal HTTP/1.1 client on one socket. The JDK's client cannot choose among the addresses of a
+ * name, and does not work while the common pool is busy. Only closing the socket ends the wait for
+ * a response.
  */
 final class Http {
   static final int MAX_MESSAGE = 16 << 20;

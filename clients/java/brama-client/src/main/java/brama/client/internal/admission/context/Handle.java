@@ -3,8 +3,8 @@ package brama.client.internal.admission.context;
 import brama.client.internal.outcome.Classifier;
 
 /**
- * What a running call keeps of the {@code Circuit} that has admitted it. Several of these can share
- * a gate, each with its own rules for errors.
+ * The part of a {@code Circuit} object that its running calls need. Several such objects can share
+ * one gate, each with its own rules for errors.
  *
  * @param use the client keeps the gate for as long as anything refers to this object
  */

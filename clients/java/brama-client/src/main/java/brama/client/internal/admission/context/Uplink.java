@@ -3,8 +3,8 @@ package brama.client.internal.admission.context;
 import brama.client.CircuitName;
 
 /**
- * The requests of a gate to the session, which sends them in the background. No method waits, or
- * takes the lock of a gate. Times are in nanoseconds. See "When to report" in
+ * Lets a gate ask for network requests, which the session sends in the background. No method blocks
+ * or takes the lock of a gate. Times are in nanoseconds. See "When to report" in
  * docs/internals/mechanisms.md.
  */
 public interface Uplink {

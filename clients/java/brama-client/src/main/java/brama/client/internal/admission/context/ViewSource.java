@@ -1,8 +1,9 @@
 package brama.client.internal.admission.context;
 
 /**
- * What a gate needs from its feed. No method waits, or takes the lock of a gate. Times are in
- * nanoseconds. See "Sessions and streams" in docs/internals/mechanisms.md.
+ * Tells a gate whether its view is still current, and lets it ask for a newer one. The session
+ * implements it with a stream or by polling. No method blocks or takes the lock of a gate. Times
+ * are in nanoseconds. See "Sessions and streams" in docs/internals/mechanisms.md.
  */
 public interface ViewSource {
   /** Can cause a request for a view. Returns until when a call should wait for it, or 0. */

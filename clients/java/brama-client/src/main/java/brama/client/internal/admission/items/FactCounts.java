@@ -9,8 +9,9 @@ import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Counts the failures of one item by their class and their facts. The newest comes last. See
- * "Items" in docs/internals/mechanisms.md.
+ * Counts the failures of one report item by their error class and their facts, such as an HTTP
+ * status or an error code. The cluster uses the facts to tell a client error from an outage. The
+ * newest entry comes last. See "Items" in docs/internals/mechanisms.md.
  */
 public final class FactCounts {
   private static final int MAX_ENTRIES = 16;

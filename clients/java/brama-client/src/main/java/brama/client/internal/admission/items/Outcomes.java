@@ -17,8 +17,11 @@ import java.util.TreeMap;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The outcomes of one circuit that wait for their report. See "Items" and "Sampling" in
- * docs/internals/mechanisms.md.
+ * The queue of report items that one circuit has not sent yet.
+ *
+ * <p>An item sums up consecutive outcomes. A new one begins wherever the cluster must tell outcomes
+ * apart. The queue is bounded, so a long outage of the cluster cannot fill the memory. See "Items"
+ * and "Sampling" in docs/internals/mechanisms.md.
  */
 public final class Outcomes {
   private static final int MAX_ITEMS = 128;

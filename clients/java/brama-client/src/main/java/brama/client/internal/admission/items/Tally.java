@@ -10,7 +10,8 @@ import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The summary, the classes and the order of a sequence of calls. See "Items" in
+ * Sums up a sequence of outcomes for a report: their numbers, the consecutive failures, the
+ * failures of each error class, and their order in run-length encoding. See "Items" in
  * docs/internals/mechanisms.md.
  */
 public final class Tally {

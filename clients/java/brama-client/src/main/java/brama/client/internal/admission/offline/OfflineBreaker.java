@@ -6,9 +6,9 @@ import brama.client.State;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The state of the breaker that decides without the cluster. {@code Decide} admits calls by it, and
- * {@code Recorder} opens and closes it. Needs the gate's lock. See "Offline breaker" in
- * docs/internals/mechanisms.md.
+ * The state of the in-process circuit breaker that protects the dependency while the cluster cannot
+ * decide. {@code Decide} admits calls by it, and the parts of {@code Recorder} open and close it.
+ * Needs the gate's lock. See "Offline breaker" in docs/internals/mechanisms.md.
  */
 public final class OfflineBreaker {
   public final RateWindow window = new RateWindow();

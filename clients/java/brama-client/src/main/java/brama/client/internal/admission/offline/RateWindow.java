@@ -3,9 +3,9 @@ package brama.client.internal.admission.offline;
 import brama.client.internal.admission.view.View;
 
 /**
- * Counts the recent calls and failures of this process, for its own rate and for the offline
- * breaker. The window has ten steps with one bucket each, so its memory is constant. See "When to
- * report" in docs/internals/mechanisms.md.
+ * A sliding window over this process's recent calls and failures, for the offline breaker and the
+ * rate alarm. It has ten buckets, so its memory is constant. See "When to report" in
+ * docs/internals/mechanisms.md.
  */
 public final class RateWindow {
   private static final int STEPS = 10;

@@ -5,7 +5,11 @@ import static brama.client.internal.base.Clock.NEVER;
 import static brama.client.internal.base.Clock.SECOND;
 
 /**
- * Throttles the calls of this process while all are cancelled after the same wait. Needs the gate's
+ * Limits this process to about one call at a time while the dependency seems to hang.
+ *
+ * <p>If the application's timeout is outside the guarded call, the client sees a hang only as calls
+ * that are all cancelled after the same wait. Cancellations never count against the dependency, so
+ * the circuit stays closed, and only this throttle keeps calls from piling up. Needs the gate's
  * lock. See "Cancelled calls" in docs/internals/mechanisms.md.
  */
 public final class Throttle {

@@ -1,9 +1,9 @@
 package brama.client.internal.admission.view;
 
 /**
- * The generation that has admitted a call, so that a late outcome cannot change a newer state. A
- * restored cluster has unrelated generations, so it also has the cluster's id. See "Gates and
- * views" in docs/internals/mechanisms.md.
+ * Identifies the circuit state in which a call was admitted, so that a late outcome cannot change a
+ * newer state. It has the cluster's id as well as the generation, because a restored cluster has
+ * unrelated generations. See "Gates and views" in docs/internals/mechanisms.md.
  */
 public record Origin(long generation, String cluster) {
   /** For calls that were admitted before any view. They count for the current generation. */

@@ -17,8 +17,9 @@ import java.util.regex.Pattern;
 import org.jspecify.annotations.Nullable;
 
 /**
- * A view, read from JSON into fields. Its times are nanoseconds of this process's clock. See "Gates
- * and views" in docs/internals/mechanisms.md.
+ * A view is the message in which a node tells a client how to treat a circuit: whether to admit
+ * calls, when to report them, and how to decide offline. This is its parsed form, with times in
+ * nanoseconds of this process's clock. See "Gates and views" in docs/internals/mechanisms.md.
  */
 public final class View implements ClassRules {
   public enum Admit {
