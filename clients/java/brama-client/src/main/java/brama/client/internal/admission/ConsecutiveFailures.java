@@ -1,6 +1,5 @@
 package brama.client.internal.admission;
 
-
 import brama.client.State;
 import brama.client.internal.admission.ReportBuffer.Flush;
 import brama.client.internal.admission.items.Outcomes.Item;

@@ -1,6 +1,5 @@
 package brama.client.internal.admission;
 
-
 import brama.client.State;
 import brama.client.internal.admission.offline.OfflineBreaker;
 import brama.client.internal.admission.view.View;

@@ -13,7 +13,9 @@ import brama.client.internal.admission.view.View.Reporting;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
 import brama.client.internal.outcome.Cause;
+import java.util.EnumSet;
 import java.util.List;
+import java.util.Set;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -43,8 +45,8 @@ public final class ReportBuffer {
   private final Load load;
   private final Probes probes;
 
-  /** One bit for each {@link Flush} that has been requested since the last report. */
-  private int requested;
+  /** The early reports that have been requested since the last report. */
+  private final Set<Flush> requested = EnumSet.noneOf(Flush.class);
 
   ReportBuffer(GateState gate, Load load, Probes probes) {
     this.gate = gate;
@@ -130,16 +132,14 @@ public final class ReportBuffer {
    * all circuits share, so a burst of failures must make only one.
    */
   void flushEarly(Flush kind) {
-    int bit = 1 << kind.ordinal();
-    if ((requested & bit) == 0 && !gate.context.status.isAlone()) {
-      requested |= bit;
+    if (!gate.context.status.isAlone() && requested.add(kind)) {
       gate.context.uplink.report(gate.name, kind == Flush.DEFERRABLE, kind == Flush.REGULAR);
     }
   }
 
   /** Removes the waiting outcomes, and returns them as the items of a report. */
   public List<Taken> take(boolean regular, long now) {
-    requested = 0;
+    requested.clear();
     expire(now);
     // The answer to this report ends the hold, and the wait for the probes that have ended.
     if (gate.hold != null) {
