@@ -54,7 +54,7 @@ test("each framing of a response works, however it is split", async () => {
 
 test("a broken or endless response is an error", async () => {
   const cases: [string, RegExp][] = [
-    ["SSH-2.0\r\n", /no HTTP/],
+    ["SSH-2.0\r\n", /not HTTP/],
     [`${OK}Content-Length: 5\r\n\r\na`, /closed/],
     [`${OK}Content-Length: -1\r\n\r\n`, /Content-Length/],
     [`${CHUNKED}1\r\na\r\n`, /closed/],

@@ -4,7 +4,7 @@
  */
 
 import type * as wire from "../base/wire.js";
-import type { Taken } from "./recorder/report-buffer.js";
+import type { Taken } from "./recorder/outcomes.js";
 import { MIN_WAIT, Throttle } from "./throttle.js";
 import type { Ticket } from "./ticket.js";
 

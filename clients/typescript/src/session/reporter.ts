@@ -1,8 +1,8 @@
 /** Reports outcomes exactly once: "Report" in docs/internals/protocol.md. */
 
 import type { Gate } from "../admission/gate.js";
-import { KINDS } from "../admission/recorder/outcomes.js";
-import type { Taken, Urgency } from "../admission/recorder/report-buffer.js";
+import { KINDS, type Taken } from "../admission/recorder/outcomes.js";
+import type { Urgency } from "../admission/recorder/report-buffer.js";
 import { asClusterError, messageOf } from "../base/errors.js";
 import { awaited, between, now as clock, Signal } from "../base/time.js";
 import type * as wire from "../base/wire.js";

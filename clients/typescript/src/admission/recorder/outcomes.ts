@@ -178,6 +178,13 @@ export class Item {
   }
 }
 
+/** An item that is ready to be sent. */
+export interface Taken {
+  /** The time of the item's first outcome. */
+  readonly began: number;
+  readonly item: wire.Item;
+}
+
 export function withoutZeros(counts: wire.Counts): wire.Counts {
   return Object.fromEntries(Object.entries(counts).filter(([, count]) => count > 0));
 }

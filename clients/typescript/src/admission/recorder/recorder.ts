@@ -14,9 +14,9 @@ import type { CircuitState } from "../state.js";
 import type { Ticket } from "../ticket.js";
 import { countConsecutiveFailure } from "./consecutive-failures.js";
 import { feedOfflineWindow, recordOffline } from "./offline-recorder.js";
-import { Item } from "./outcomes.js";
+import { Item, type Taken } from "./outcomes.js";
 import { RateAlarm } from "./rate-alarm.js";
-import { ReportBuffer, type Taken, type Urgency } from "./report-buffer.js";
+import { ReportBuffer, type Urgency } from "./report-buffer.js";
 import { isSampled } from "./sampler.js";
 import { SlowCalls } from "./slow-calls.js";
 

@@ -11,7 +11,7 @@ import type { GateContext } from "../context.js";
 import type { CircuitState } from "../state.js";
 import type { Ticket } from "../ticket.js";
 import { FactCounts } from "./fact-counts.js";
-import { Item, type Kind, KINDS, withoutZeros } from "./outcomes.js";
+import { Item, type Kind, KINDS, type Taken, withoutZeros } from "./outcomes.js";
 
 const MAX_ITEMS = 128;
 /** The most bytes of facts in all items of a circuit, so that they still fit into one request. */
@@ -191,11 +191,4 @@ export class ReportBuffer {
     const all = [...this.full, this.totals, ...this.items];
     return all.reduce((sum, { facts }) => sum + (facts?.bytes ?? 0), 0) < MAX_FACTS;
   }
-}
-
-/** An item that is ready to be sent. */
-export interface Taken {
-  /** The time of the item's first outcome. */
-  readonly began: number;
-  readonly item: wire.Item;
 }
