@@ -13,7 +13,6 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 
 use brama_core::Refusal;
 use brama_core::event::cursor::CursorError;
-use brama_core::limits::MAX_REQUEST_BYTES;
 
 use crate::reason::{ERROR_DOMAIN, ErrorReason};
 use crate::v1;
