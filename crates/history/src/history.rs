@@ -1,4 +1,4 @@
-//! All days of a node.
+//! The whole history of a node, which has one database for each day.
 //!
 //! | file | purpose |
 //! | --- | --- |

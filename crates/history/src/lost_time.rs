@@ -1,4 +1,4 @@
-//! The times that restores have lost.
+//! Records the periods whose events were lost when a cluster was restored from a backup.
 //!
 //! Revisions continue after a restore, so the minutes do not show that something is missing. The
 //! event of the restore says it. That event is later than the time that it describes, so the times

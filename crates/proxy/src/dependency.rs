@@ -1,4 +1,4 @@
-//! One dependency with the settings of one load, and the circuit that each of its paths has.
+//! One dependency as the current configuration describes it, and the circuit for each of its paths.
 
 use std::cmp::Reverse;
 use std::net::SocketAddr;

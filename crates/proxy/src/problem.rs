@@ -1,4 +1,4 @@
-//! Why the proxy answers a request itself, apart from rejections.
+//! The errors with which the proxy answers a request itself, other than rejections by a circuit.
 
 use std::borrow::Cow;
 

@@ -1,4 +1,4 @@
-//! Makes one call of a redirect and of the request that follows it to the same circuit.
+//! Counts a redirect and the request that follows it to the same circuit as one call.
 //!
 //! Otherwise a success would precede each failure of an upstream that redirects to its maintenance
 //! page, and the circuit would never open. The proxy cannot know whether a caller will follow. So a

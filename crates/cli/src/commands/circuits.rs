@@ -209,7 +209,7 @@ pub(crate) async fn register(args: Register) -> CommandResult {
         policy_notes::warn(&policy.warnings);
     }
     if let Some(kept) = &response.kept {
-        eprint_line(&policy_notes::kept(kept));
+        eprint_line(&policy_notes::operator_settings(kept));
     }
     if let Some(note) = &response.note {
         eprint_line(&format!("note: {}", note.text));
@@ -315,7 +315,7 @@ pub(crate) async fn configure(args: Configure) -> CommandResult {
     };
     class_rules::check_configure(&args.connection, &request).await?;
     let response = args.connection.call(request.clone()).await?;
-    policy_notes::hidden(&response.hidden);
+    policy_notes::print_overridden(&response.hidden);
     if args.connection.json {
         return print_json(&response);
     }

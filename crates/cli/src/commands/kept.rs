@@ -1,4 +1,4 @@
-//! Shows the settings that the cluster keeps of circuits that the cleanup has removed.
+//! Shows the retained settings of circuits that the cleanup has removed.
 
 use std::io::Write;
 

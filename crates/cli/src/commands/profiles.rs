@@ -152,7 +152,7 @@ async fn set(args: SetProfile) -> CommandResult {
     // The request has the whole profile, but the user has only named some options.
     let mut hidden = response.hidden.clone();
     hidden.retain(|hidden| change.affects(&hidden.option));
-    policy_notes::hidden(&hidden);
+    policy_notes::print_overridden(&hidden);
     if args.connection.json {
         return print_json(&response);
     }

@@ -1,4 +1,4 @@
-//! Keeps a node from ignoring a part of a request.
+//! Refuses a request that an older node would silently execute only in part.
 //!
 //! A node refuses what the feature level of its cluster lacks, but only if it knows the field. An
 //! older node drops it without a word. So each request is compared with the levels that its node

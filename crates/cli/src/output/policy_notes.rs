@@ -1,5 +1,8 @@
-//! Says what has changed in a policy, what a registration has kept, what is hidden, and
-//! which rules can never be met.
+//! Formats the notes that commands print about a policy: warnings, changes that have no effect, and
+//! the old and new values in an event.
+//!
+//! A policy has several [layers](brama_core::layers). A change to one layer has no effect on an
+//! option that a higher layer also sets, and users need to be told that.
 
 use std::collections::BTreeMap;
 
@@ -17,15 +20,16 @@ pub(crate) fn warn(warnings: &[String]) {
     }
 }
 
-/// Says which changes do not apply.
-pub(crate) fn hidden(hidden: &[v1::HiddenValue]) {
+/// Prints a note for each changed value that a higher layer overrides.
+pub(crate) fn print_overridden(hidden: &[v1::HiddenValue]) {
     for value in hidden {
         eprint_line(&format!("note: {}", value.text));
     }
 }
 
-/// The note about an update by a caller without the role `operate`.
-pub(crate) fn kept(kept: &v1::Kept) -> String {
+/// The note for a caller without the role `operate`, whose update has left an operator's settings
+/// as they were.
+pub(crate) fn operator_settings(kept: &v1::Kept) -> String {
     let options = convert::policy(kept.options.clone()).unwrap_or_default();
     let options = format::profile_options(&options).into_iter();
     let mut parts: Vec<_> = options
@@ -73,7 +77,8 @@ pub(crate) fn changes(event: &v1::Event) -> Vec<String> {
     std::iter::once(layer_text(layer)).chain(changes).collect()
 }
 
-/// "file of shop", "code of checkout, released".
+/// Names the changed layer and its owner, such as "file of shop". "code of checkout, released"
+/// means that the service no longer supplies the policy.
 fn layer_text(change: &v1::LayerChange) -> String {
     let mut text = unicode::escape_text(&change.layer).into_owned();
     if !change.owner.is_empty() {
@@ -92,7 +97,7 @@ fn layer_text(change: &v1::LayerChange) -> String {
     text
 }
 
-/// The old and the new value of each changed option. `unset` stands for none.
+/// The old and the new value of each changed option. `unset` is the text for a missing value.
 fn changed(change: &v1::PolicyChange, unset: &str) -> BTreeMap<&'static str, [String; 2]> {
     let change = convert::policy_change(change).unwrap_or_default();
     let mut changed = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! What operators have set on a circuit, besides its options, and its incident.
+//! The state of a circuit that operators control apart from its policy, and the circuit's incident.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! Keeps long calls and delayed requests from prolonging an outage.
+//! Handles probes that take too long, and requests for permits that arrive late. Either could
+//! otherwise keep a circuit half-open after the dependency has recovered.
 //!
 //! `probe_timeout` frees the place of a probe for the next one. The probe is then **overdue**, and
 //! its success still counts. Its failure does not: the call began before the probes that are now in

@@ -1,4 +1,4 @@
-//! Finds the state that clients must obey.
+//! Computes the effective state of a circuit, which is the one that clients see and obey.
 //!
 //! That is usually the circuit's own state. A mode overrules it: with `forced_open`, for example,
 //! clients see an open circuit while the state underneath can be closed.

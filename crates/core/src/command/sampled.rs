@@ -1,4 +1,4 @@
-//! The sampled calls of a report item, which alone count for a large fleet's failures in a row.
+//! The sampled calls of a report item. In a large fleet, only these count as consecutive failures.
 //!
 //! A large fleet cannot report each call at once. If it reported only its failures at once, stray
 //! ones would look consecutive. So each client *samples* a random share of its calls, both

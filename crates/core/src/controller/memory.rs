@@ -1,4 +1,5 @@
-//! What the controller keeps in the replicated state, so that no page depends on one node.
+//! The few measurements of the controller that are replicated, so that paging does not depend on
+//! the memory of one node.
 //!
 //! The controller forgets a circuit ten minutes after its last report, and a restart empties it.
 //! Yet a nightly job must page if its model was retired since yesterday, and a restart must not

@@ -1,4 +1,4 @@
-//! The newest changes that people made, apart from the events of traffic.
+//! The latest changes that people have made, kept apart from the many events that traffic causes.
 //!
 //! One large report can push a manual command out of the event log before any reader has seen it.
 //! So a node also keeps such events here, for its audit. They are in no snapshot and in no hash.

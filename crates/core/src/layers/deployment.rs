@@ -1,4 +1,5 @@
-//! Lets a new version of a service bring the policy in its code to a circuit.
+//! Decides which of the policies in the code of a service applies to a circuit, so that a
+//! deployment or a rollback of the service changes the policy.
 //!
 //! Each process of a service that follows its deployments *declares* the policy in its code when it
 //! starts: it sends that policy to the cluster. One of the declared policies *applies* to the

@@ -1,5 +1,6 @@
-//! What an [`Apply`](crate::layers::entries::Apply) means for circuits. This is the result of a
-//! query, so none of it is stored or hashed. Its size does not depend on the number of circuits.
+//! A preview of how [applying](crate::layers::entries::Apply) policy files would change circuits.
+//! It is the result of a query, so none of it is stored or hashed. Its size does not depend on the
+//! number of circuits.
 //!
 //! A request *concerns* the circuits that it names, those whose policy it changes, and those that
 //! inherit from one of its profiles or from its defaults.

@@ -1,4 +1,5 @@
-//! Entries: what files set for circuits, profiles and the cluster.
+//! The contents of policy files, as the cluster stores them: one *entry* for each circuit or
+//! profile that a file names, and one for the defaults of the cluster.
 //!
 //! An entry is the [layer](crate::layers) of the file for one [`Target`]. It has an owner.
 //! That of a circuit does not depend on whether the circuit is registered.

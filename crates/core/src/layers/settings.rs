@@ -1,4 +1,5 @@
-//! All values that a layer can set, so that circuits, profiles and the cluster are handled alike.
+//! One representation for all values that a layer can set, so that the same code handles circuits,
+//! profiles and the defaults of the cluster.
 
 use serde::{Deserialize, Serialize};
 

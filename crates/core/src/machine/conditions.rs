@@ -1,4 +1,4 @@
-//! Records the changes of a condition that no other event tells.
+//! Records an event when the condition of a circuit changes and no other event carries that change.
 //!
 //! Each change of a circuit runs between [`EventRecorder::begin`] and [`EventRecorder::finish`].
 //! So a snapshot and the conditions of all later events give the condition of the status. A ramp

@@ -1,4 +1,5 @@
-//! Counts a recovery that a client has seen while it was offline.
+//! Applies the report of a recovery that a client has observed while it was offline. Only clients
+//! of 0.14.0 and earlier send this report, and old logs contain it.
 //!
 //! Its calls had no permit, so they count only in the totals. If it then stops calling, the circuit
 //! would stay half-open for good. So its successes from its last offline probe on count as probes,

@@ -1,4 +1,4 @@
-//! Division: under a limit, some services get less than the others.
+//! The division of a limit among services, which gives deprioritized services less than the others.
 //!
 //! Without it, each client gets the same limit, so a job of 40 workers gets four times as much as a
 //! service of 10 replicas. The controller (`brama-controller`) chooses who yields, and the numbers.

@@ -1,4 +1,4 @@
-//! Finds the circuit that a full table can give up.
+//! An index that finds the idle circuit to evict from a full table.
 //!
 //! The index is derived from the circuits. Each report must update it, so a table has one only
 //! while it is full.

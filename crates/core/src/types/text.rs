@@ -1,4 +1,4 @@
-//! Texts of users.
+//! Shortens text from users to a limit in bytes.
 
 /// The longest start of `text` that has at most `max_bytes` bytes and ends between two characters.
 pub fn cut(text: &str, max_bytes: usize) -> &str {

@@ -1,5 +1,5 @@
-//! What was read of days that no longer change. So the next question about the same circuit need
-//! not open two weeks of databases again.
+//! Caches the results of reads from days that no longer change, so that the next query about the
+//! same circuit need not open two weeks of databases again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

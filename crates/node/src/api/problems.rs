@@ -1,5 +1,5 @@
-//! Lists a stall, the webhooks and backups that do not work, the tokens that expire soon, and a
-//! table that is nearly full, for the status of a node.
+//! Lists the problems in the status of a node: a stalled cluster, failing webhooks and backups,
+//! tokens that expire soon, and a nearly full table of circuits.
 
 use brama_core::webhook::Webhook;
 use brama_proto::convert::timestamp;

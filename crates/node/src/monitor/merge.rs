@@ -1,5 +1,5 @@
-//! Makes one answer of what several nodes know of clients. A client can watch one node and report
-//! to another.
+//! Merges what several nodes know about clients into one response. A client can watch one node and
+//! report to another, so no single node knows everything.
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};

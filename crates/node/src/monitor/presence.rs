@@ -1,4 +1,4 @@
-//! Decides whether a client is connected. No client says that its process ends.
+//! Estimates whether a client is still connected, since clients do not announce that they exit.
 
 use brama_core::ClusterTime;
 use brama_proto::{convert, v1};

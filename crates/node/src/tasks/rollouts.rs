@@ -1,4 +1,5 @@
-//! Lets the policy of the code follow the processes that run, while this node is the leader.
+//! A task of the leader that switches a circuit to the policy of a service's running release, after
+//! a deployment or a rollback.
 //!
 //! A circuit lists the [releases](brama_core::layers::deployment::Release) of its service. The
 //! leader asks all nodes which processes are connected, and chooses the newest release that has

@@ -1,4 +1,5 @@
-//! How far the current request of a connection is, and what follows from a pause or an end.
+//! Tracks the progress of the current request on a connection. When the request pauses or the
+//! connection closes, that shows whether the caller or the upstream has caused it.
 
 use std::sync::Arc;
 use std::task::Waker;

@@ -1,4 +1,5 @@
-//! Divides the head of a request between hyper and the upstream.
+//! Splits the headers of a request into those that hyper needs, and those that go to the upstream
+//! unchanged.
 //!
 //! hyper gets only what concerns the connection and the body. All other bytes go around it, and so
 //! keep their order and their case. That also saves hyper most of its work for a request.

@@ -1,4 +1,5 @@
-//! Judges the head of a request: its syntax, its framing, and whether the proxy supports it.
+//! Validates the request line and the headers: their syntax, the framing of the body, and whether
+//! the proxy supports the request.
 
 use httparse::Header;
 

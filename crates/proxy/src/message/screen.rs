@@ -1,4 +1,4 @@
-//! Reads the bytes of a caller before hyper does, one request at a time.
+//! Validates and filters a caller's bytes before hyper parses them, one request at a time.
 //!
 //! hyper alone would not do: it drops a `Content-Length` beside `Transfer-Encoding` without a word,
 //! refuses a query with a quote, and gives no reason for a refusal. So each head is

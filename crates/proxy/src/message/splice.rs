@@ -1,4 +1,4 @@
-//! Puts bytes that hyper cannot write among those that it does.
+//! Inserts bytes that hyper cannot write into hyper's output.
 //!
 //! hyper writes no interim response, no trailer that was not announced, and no head that it has not
 //! parsed. The owner of a socket adds them while hyper's buffer is empty.

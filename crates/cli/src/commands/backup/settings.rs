@@ -1,4 +1,5 @@
-//! What `restore` and `recover` do with the settings that belong to the cluster.
+//! Decides which cluster settings `restore` and `recover` take from the old state, and which from
+//! their flags.
 //!
 //! A flag replaces a limit of the old state. A file or a variable does not: it can be older than a
 //! change with `brama cluster limits`.

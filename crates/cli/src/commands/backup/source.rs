@@ -1,4 +1,4 @@
-//! Finds the backup that a command reads, and says what is doubtful about it.
+//! Finds the backup that a command should read, and warns if it may be the wrong one.
 
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,4 @@
-//! The rules by which a circuit with many clients keeps one client's trouble from stopping all.
+//! The rules that keep one broken client from opening a circuit for the whole fleet.
 //!
 //! Failures can mean that the dependency is down, or that one client is *sick*, for example because
 //! its network is broken. The *controller* (`brama-controller`) judges that. It is the part of the

@@ -1,18 +1,19 @@
-//! Decides for the option `adaptive` whether rejecting calls would help, and how many to admit.
+//! The option `adaptive` at feature level 8, which is kept only to replay old logs. It decides
+//! whether rejecting calls would help, and how many to admit.
 //!
 //! It rejects calls in three cases, and tolerates all other failures:
 //!
-//! - One client has more failures in a row than the usual failure rate explains. That client is
-//!   sick, and [stops](super::Stop).
-//! - The picked calls of all clients have such a run of failures. The whole fleet stops, except for
-//!   a few calls a second.
-//! - Most calls are slow, or fail. The circuit admits fewer calls, to see whether they fare better.
+//! - One client has more consecutive failures than the usual failure rate explains. That client is
+//!   [suspended](super::Stop).
+//! - The sampled calls of all clients have that many consecutive failures. The circuit then blocks
+//!   all but a few calls per second.
+//! - Most calls are slow or fail. The circuit admits fewer calls, to see whether they fare better.
 //!
 //! In the last two cases, an [`episode`] then chooses the share of admitted calls.
 //!
-//! The decision uses two kinds of input. Picked calls arrive at once, so they show what the
-//! dependency does now. The counts of all calls arrive later, and give the demand and the usual
-//! failure rate. All arithmetic is in integers.
+//! The decision has two inputs. Sampled calls, which this code calls *picks*, arrive at once and
+//! show what the dependency does now. The counts of all calls arrive later, and give the demand and
+//! the usual failure rate. All arithmetic is in integers, so that every node gets the same result.
 
 mod episode;
 mod evidence;
@@ -39,11 +40,11 @@ const RECENT_CLIENT_MS: u64 = 1000;
 /// Busy clients are stopped one by one before they have enough picks. The fleet stops if no success
 /// follows within this time, in milliseconds.
 const ALARM_MS: u64 = 250;
-/// The clients that reported last. Most of them must have trouble for a reduction.
+/// The share is reduced only if most of this many clients, those that reported last, have trouble.
 const VOTERS: usize = 9;
 /// The most picked successes, and the most picked failures, that count of one report.
 const MAX_PICKS_OF_REPORT: u64 = 8;
-/// Fewer calls in about four seconds are few: ten a second.
+/// A client with fewer calls than this in about four seconds has too few for a share.
 const FEW_CALLS: u64 = 40 * CALL;
 /// A client is alone if no other one has reported for this long, in milliseconds.
 const ALONE_MS: u64 = 60_000;

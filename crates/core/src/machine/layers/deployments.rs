@@ -1,4 +1,5 @@
-//! Applies the commands by which the policy of a circuit follows the deployments of a service.
+//! Applies the commands that make the policy of a circuit follow the
+//! [deployments](crate::layers::deployment) of a service.
 //!
 //! In a service that follows its deployments, each starting process *declares* the policy in its
 //! code: it sends that policy to the cluster. Old and new processes declare in any order, so the

@@ -1,5 +1,5 @@
-//! Lets `Configure`, `Unregister` and their bulk commands change [kept
-//! settings](super::kept_settings).
+//! Applies `Configure`, `Unregister` and their bulk commands to the [retained
+//! settings](super::kept_settings) of circuits that the cleanup has removed.
 //!
 //! They change the settings where they are, and register no circuit. So an undo for a whole scope
 //! reaches its idle circuits, and does not refill the table of circuits.

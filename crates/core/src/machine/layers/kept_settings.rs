@@ -1,4 +1,5 @@
-//! Keeps what an operator has set when the cleanup removes a circuit, and gives it back.
+//! Retains an operator's settings when the cleanup removes an idle circuit, and restores them when
+//! the circuit is registered again.
 //!
 //! The values of `Configure` always return. What an operator has registered returns like this:
 //!

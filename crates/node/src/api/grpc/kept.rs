@@ -1,4 +1,4 @@
-//! Serves what is left of the circuits that the cleanup has removed.
+//! Serves the retained settings and other remains of circuits that the cleanup has removed.
 
 use std::collections::BTreeSet;
 

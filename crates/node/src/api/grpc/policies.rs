@@ -1,4 +1,5 @@
-//! The service `brama.v1.Policies`, and the values that hide a change by hand.
+//! The service `brama.v1.Policies`. This file also finds the values of other layers that keep a
+//! manual change from taking effect.
 
 use std::collections::BTreeMap;
 

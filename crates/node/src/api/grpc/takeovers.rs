@@ -1,4 +1,5 @@
-//! Finds the circuits that a service can take over without having asked for it.
+//! Finds the circuits whose policy may follow the deployments of a service, although the service
+//! has not asked for that.
 //!
 //! The cluster does not know who has registered a circuit that follows no service. So the policy is
 //! taken to be a service's own only if no node knows another service that calls the circuit.

@@ -1,4 +1,4 @@
-//! Why a request has no result.
+//! The ways in which an HTTP/JSON request can fail.
 
 use tonic::Status;
 
