@@ -7,8 +7,8 @@ defmodule Brama.Decorator do
       @decorate circuit_breaker(identifier: "payment_api")
       def charge(order), do: PaymentAPI.charge(order)
 
-  Besides `:identifier`, it takes the options of `Brama.call/3`. They are evaluated at each call, and
-  can use the function's arguments. A clause without a decorator inherits that of the first
+  Besides `:identifier`, it takes the options of `Brama.call/3`. They are evaluated at each call,
+  and can use the function's arguments. A clause without a decorator inherits that of the first
   clause. `@decorate_all` applies to all functions after it.
 
   The package `decorator` is not needed. If a module also uses decorators of that package, the
