@@ -35,7 +35,3 @@ pub const VOCABULARY: u32 = 5;
 
 /// The compiled descriptors of `brama.v1`, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!("generated/brama.v1.binpb");
-
-/// A header of the response to `Circuits.GetConfig`: `1` if the cluster serves `brama.v1.Fleet`,
-/// `0` if its feature level is still too low.
-pub const FLEET_HEADER: &str = "brama-fleet";

@@ -11,10 +11,6 @@ use rustls::pki_types::ServerName;
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-/// Nodes and clients offer this protocol after `h2`, and no server selects it. A node of 0.13.0
-/// never shows its public certificate to a client of rustls that offers only `h2`.
-pub(crate) const MARKER_PROTOCOL: &[u8] = b"brama";
-
 /// The certificates of a port.
 #[derive(Debug)]
 pub(crate) struct Choice {

@@ -12,7 +12,6 @@ use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tower_service::Service as _;
 
-use crate::choice::MARKER_PROTOCOL;
 use crate::connector::{Connector, Expected, Source, tcp_connector};
 use crate::error::{TlsError, explain, tls_cause};
 use crate::files::{PemFile, provider};
@@ -189,7 +188,7 @@ pub(crate) fn client_config(verifier: ChainVerifier, own: Option<Arc<CertifiedKe
         None => builder.with_no_client_auth(),
         Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
     };
-    config.alpn_protocols = vec![b"h2".to_vec(), MARKER_PROTOCOL.to_vec()];
+    config.alpn_protocols = vec![b"h2".to_vec()];
     // A resumed session does not check whether the certificate of the server has expired.
     config.resumption = Resumption::disabled();
     config.into()

@@ -4,7 +4,6 @@ use std::pin::Pin;
 
 use futures::Stream;
 use tokio::time::Instant;
-use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status, Streaming};
 
 use brama_core::circuit::StateName;
@@ -169,10 +168,7 @@ impl Circuits for Api {
                 ..convert::config(machine, name.as_ref())?
             })
         });
-        let mut response = Response::new(response.ok_or_else(|| not_found(name.as_ref()))?);
-        let serves = MetadataValue::from_static(if self.serves_fleet() { "1" } else { "0" });
-        response.metadata_mut().insert(brama_proto::FLEET_HEADER, serves);
-        Ok(response)
+        Ok(Response::new(response.ok_or_else(|| not_found(name.as_ref()))?))
     }
 
     async fn status(

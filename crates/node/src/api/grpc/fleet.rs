@@ -172,7 +172,7 @@ impl Fleet for Api {
 
 impl Api {
     /// Whether the feature level of the cluster has this service.
-    pub(super) fn serves_fleet(&self) -> bool {
+    fn serves_fleet(&self) -> bool {
         self.replica
             .read(|machine| machine.feature_level().has_fleet_protocol())
     }
