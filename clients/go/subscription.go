@@ -33,7 +33,8 @@ type Event struct {
 	// Condition is that after an event which "condition_change" or "condition_updated" selects.
 	// Most other events have none.
 	Condition Condition
-	// Subtype tells newer events of one Type apart, such as "suspension_started". It can be empty.
+	// Subtype repeats a newer Type, such as "suspension_started", and is otherwise empty. A cluster
+	// below feature level 15 gives these events the Type "configured".
 	Subtype string
 }
 
@@ -43,7 +44,7 @@ type Filter struct {
 	// without a scope.
 	Circuits []*Circuit
 	Scopes   []string
-	// Types has types and subtypes of events, or the group "state_change", which is the default. The
+	// Types has types of events, or the group "state_change", which is the default. The
 	// group "condition_change" has the events with which the fleet starts and stops rejecting calls,
 	// with any policy.
 	Types []string

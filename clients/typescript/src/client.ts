@@ -26,7 +26,7 @@ export interface SubscribeOptions {
   circuits?: readonly Circuit[] | undefined;
   scope?: string | undefined;
   /**
-   * The types or subtypes of events, or `[]` for all. Default: `["state_change"]`.
+   * The types of events, or `[]` for all. Default: `["state_change"]`.
    * `condition_change` selects the events with which the fleet starts and stops rejecting calls,
    * with any policy. `condition_updated` selects all other changes of the replicated condition.
    * Events are for people and dashboards. A consumer of a queue pauses by `Circuit.waitReady`.

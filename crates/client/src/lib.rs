@@ -82,12 +82,14 @@ pub use brama_core::command::bulk::BulkAction;
 pub use brama_core::command::query::{Availability, CircuitStatus, Totals, WindowFigures};
 pub use brama_core::command::reply::{Admission, BatchReply, ItemReply, Kept};
 pub use brama_core::command::{Caller, ClientName, IfExists, PermitId};
+/// The name under which 0.14.0 had the kinds that were added after the first release.
+pub use brama_core::event::EventKind as EventSubkind;
 /// What decides about the calls through a circuit. [`Mode`] is the mode of a client.
 pub use brama_core::event::incident::{
     Ending as IncidentEnding, Goodput, Incident, LimitEffect, SuspendedFleet, Trigger,
 };
 pub use brama_core::event::{
-    Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, ModeChange, RuleKind, ShadowStates,
+    Cause, DecidingRule, Event, EventDetails, EventKind, ModeChange, RuleKind, ShadowStates,
 };
 pub use brama_core::layers::profile::{Profile, ProfileStatus};
 pub use brama_core::policy::{

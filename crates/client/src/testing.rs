@@ -327,7 +327,13 @@ impl FakeCluster {
                 Some(last) => after = last.revision,
                 None => return events,
             }
-            events.extend(page.iter().map(|event| Arc::new(Event::clone(event))));
+            events.extend(page.iter().map(|event| {
+                let subkind = event.kind.is_added().then_some(event.kind);
+                Arc::new(Event {
+                    subkind,
+                    ..Event::clone(event)
+                })
+            }));
         }
     }
 

@@ -784,6 +784,7 @@ fn enums_have_the_variants_that_they_had() {
         EventKind::CircuitReset => "circuit_reset",
         EventKind::ProbeGranted => "probe_granted",
         EventKind::ProbeExpired => "probe_expired",
+        added => added.name(),
     };
     assert!(EventKind::ALL.into_iter().all(|each| kind(each) == each.name()));
     let cause = |cause: Cause| match cause {

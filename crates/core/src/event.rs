@@ -8,14 +8,14 @@ pub mod cursor;
 mod details;
 pub mod event_log;
 pub mod incident;
+mod legacy;
 mod names;
 pub(crate) mod recent_changes;
 pub mod relevance;
 
 pub use self::details::{DecidingRule, EventDetails, ModeChange, RuleKind, ShadowStates};
-pub use self::names::{EventName, EventSelector};
+pub use self::names::EventSelector;
 
-use crate::feature_level::FeatureLevel;
 use crate::status::condition::{Condition, Signs};
 use crate::status::mode::Mode;
 use crate::status::state::StateName;
@@ -25,7 +25,7 @@ use crate::types::shared_metadata::SharedMetadata;
 use crate::types::time::ClusterTime;
 
 /// An event of a circuit, or of the cluster's configuration.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct Event {
     /// The position in the event log. Begins with 1, and increases by 1 with every event.
     pub revision: u64,
@@ -63,13 +63,14 @@ pub struct Event {
     pub permit: Option<PermitId>,
     /// How often the circuit opened since it was last closed, including this event.
     pub openings_in_a_row: u32,
-    /// Set if the event is of a kind that was added after the first release. Then [`Event::kind`]
-    /// is the kind that programs see which do not know the new one.
-    #[serde(with = "crate::feature_level::since_2")]
-    pub subkind: Option<EventSubkind>,
     /// What only some events say.
-    #[serde(with = "crate::feature_level::since_3")]
     pub details: Option<Box<EventDetails>>,
+    /// The older kind under which a cluster below feature level 15 has recorded the event. Only
+    /// nodes set it.
+    pub legacy_kind: Option<EventKind>,
+    /// Repeats `kind` if that [was added](EventKind::is_added) after the first release. The client
+    /// sets it for programs that were written for 0.14.0. Use `kind` in new code.
+    pub subkind: Option<EventKind>,
 }
 
 /// For `..Event::default()`.
@@ -91,94 +92,18 @@ impl Default for Event {
             expires_at: None,
             permit: None,
             openings_in_a_row: 0,
-            subkind: None,
             details: None,
+            legacy_kind: None,
+            subkind: None,
         }
     }
 }
 
 named_enum! {
-    /// Kinds of events that were added after the first release.
+    /// What happened. The position of a kind is stored, and determines its number in the protocol,
+    /// so new kinds are added at the end.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
     #[non_exhaustive]
-    pub enum EventSubkind {
-        /// The feature level of the cluster was raised to `count`. Kind: `Configured`.
-        ClusterUpgraded = "cluster_upgraded",
-        /// After a change of its policy or a longer `retry_after`, the open circuit half-opens at
-        /// `expires_at` (`None`: never). Kind: `Configured`.
-        ExpiryChanged = "expiry_changed",
-        /// A rule is met for single clients: other clients succeed, or the failures come from fewer
-        /// reporters than `min_reporters`. The clients with these sessions stop calling until
-        /// `expires_at`. Kind: `Configured`.
-        ReporterSuspect = "reporter_suspect",
-        /// A report item had neither successes nor failures, but slow, ignored or rejected calls,
-        /// results of slow calls, or calls for the rates. `count`: 0. Kind: `Success`.
-        CallsReported = "calls_reported",
-        /// The mode of the circuit was set or has ended: see [`EventDetails::mode`]. Kind: that of
-        /// a transition to `new_state`, also if this was the state before. The generation stays.
-        ModeChanged = "mode_changed",
-        /// A profile was created, changed or removed: see [`EventDetails::profile`]. The policy of
-        /// every circuit may have changed. Kind: `Configured`, without a circuit.
-        ProfileChanged = "profile_changed",
-        /// The circuit has a mode, and the state underneath changed to open: see
-        /// [`EventDetails::shadow`]. Clients do not obey it. Kind: `Configured`, like the following
-        /// ones.
-        ShadowOpened = "shadow_opened",
-        /// The circuit has a mode, and the state underneath changed to half-open.
-        ShadowHalfOpened = "shadow_half_opened",
-        /// The circuit has a mode, and the state underneath changed to closed.
-        ShadowClosed = "shadow_closed",
-        /// The circuit has a mode, and was reset underneath.
-        ShadowReset = "shadow_reset",
-        /// The circuit has a mode. Without it, the event would be `ReporterSuspect`.
-        ShadowReporterSuspect = "shadow_reporter_suspect",
-        /// A token was created: see [`EventDetails::token`]. Kind: `Configured`, without a circuit,
-        /// like the following ones.
-        TokenCreated = "token_created",
-        /// A token was revoked.
-        TokenRevoked = "token_revoked",
-        /// An administrator changes members or leadership of the cluster. The reason says how.
-        ClusterChanged = "cluster_changed",
-        /// An adaptive circuit has begun to admit only a share of the calls: see
-        /// [`EventDetails::shedding`]. With a mode, [`EventDetails::shadow`] is set, and clients do
-        /// not obey it. Kind: `Configured`, like the following ones.
-        SheddingStarted = "shedding_started",
-        /// It has stopped the fleet again, or has found another cause. Other changes of the share
-        /// have no event.
-        SheddingChanged = "shedding_changed",
-        /// It has admitted all calls for some seconds, or nobody has called it. From feature level
-        /// 10 on, an outage also needs a success. A transition ends the shedding without this
-        /// event.
-        SheddingEnded = "shedding_ended",
-        /// A file's entry has changed for a circuit that is not registered: see
-        /// [`EventDetails::layer_change`]. The event has no states.
-        EntryChanged = "entry_changed",
-        /// The [condition](Event::condition) has changed, and no other event says so. For example,
-        /// a ramp has begun or ended.
-        ConditionUpdated = "condition_updated",
-        /// Most clients stay suspended: see [`EventDetails::incident`].
-        SuspensionStarted = "suspension_started",
-        /// That incident has ended.
-        SuspensionEnded = "suspension_ended",
-        /// A circuit gets only wrong requests: see [`EventDetails::incident`].
-        WrongRequestsStarted = "wrong_requests_started",
-        /// The incident of wrong requests has ended.
-        WrongRequestsEnded = "wrong_requests_ended",
-        /// The kept settings of a removed circuit are gone, by `Unregister` or for lack of room.
-        /// The event has no states.
-        SettingsForgotten = "settings_forgotten",
-        /// `Configure` has changed the kept settings of a removed circuit.
-        SettingsChanged = "settings_changed",
-        /// No call has got an answer for a minute: see [`EventDetails::incident`].
-        UnansweredStarted = "unanswered_started",
-        /// The incident of unanswered calls has ended.
-        UnansweredEnded = "unanswered_ended",
-    }
-}
-
-named_enum! {
-    /// What happened. Programs match on all kinds, so new kinds are added as an [`EventSubkind`].
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
     pub enum EventKind {
         /// A circuit was registered.
         Registration = "registration",
@@ -204,6 +129,75 @@ named_enum! {
         ProbeGranted = "probe_granted",
         /// A permit expired before its probe was reported.
         ProbeExpired = "probe_expired",
+        /// The feature level of the cluster was raised to `count`.
+        ClusterUpgraded = "cluster_upgraded",
+        /// After a change of its policy or a longer `retry_after`, the open circuit half-opens at
+        /// `expires_at` (`None`: never).
+        ExpiryChanged = "expiry_changed",
+        /// A rule is met for single clients: other clients succeed, or the failures come from fewer
+        /// reporters than `min_reporters`. The clients with these sessions stop calling until
+        /// `expires_at`.
+        ReporterSuspect = "reporter_suspect",
+        /// A report item had neither successes nor failures, but slow, ignored or rejected calls,
+        /// results of slow calls, or calls for the rates. `count`: 0.
+        CallsReported = "calls_reported",
+        /// The mode of the circuit was set or has ended: see [`EventDetails::mode`].
+        /// `new_state` is the state that clients obey from now on. The generation stays.
+        ModeChanged = "mode_changed",
+        /// A profile was created, changed or removed: see [`EventDetails::profile`]. The policy of
+        /// every circuit may have changed. The event has no circuit.
+        ProfileChanged = "profile_changed",
+        /// The circuit has a mode, and the state underneath changed to open: see
+        /// [`EventDetails::shadow`]. Clients do not obey it.
+        ShadowOpened = "shadow_opened",
+        /// The circuit has a mode, and the state underneath changed to half-open.
+        ShadowHalfOpened = "shadow_half_opened",
+        /// The circuit has a mode, and the state underneath changed to closed.
+        ShadowClosed = "shadow_closed",
+        /// The circuit has a mode, and was reset underneath.
+        ShadowReset = "shadow_reset",
+        /// The circuit has a mode. Without it, the event would be `ReporterSuspect`.
+        ShadowReporterSuspect = "shadow_reporter_suspect",
+        /// A token was created: see [`EventDetails::token`]. The event has no circuit.
+        TokenCreated = "token_created",
+        /// A token was revoked.
+        TokenRevoked = "token_revoked",
+        /// An administrator changes members or leadership of the cluster. The reason says how.
+        ClusterChanged = "cluster_changed",
+        /// An adaptive circuit has begun to admit only a share of the calls: see
+        /// [`EventDetails::shedding`]. With a mode, [`EventDetails::shadow`] is set, and clients do
+        /// not obey it.
+        SheddingStarted = "shedding_started",
+        /// It has stopped the fleet again, or has found another cause. Other changes of the share
+        /// have no event.
+        SheddingChanged = "shedding_changed",
+        /// It has admitted all calls for some seconds, or nobody has called it. From feature level
+        /// 10 on, an outage also needs a success. A transition ends the shedding without this
+        /// event.
+        SheddingEnded = "shedding_ended",
+        /// A file's entry has changed for a circuit that is not registered: see
+        /// [`EventDetails::layer_change`]. The event has no states.
+        EntryChanged = "entry_changed",
+        /// The [condition](Event::condition) has changed, and no other event says so. For example,
+        /// a ramp has begun or ended.
+        ConditionUpdated = "condition_updated",
+        /// Most clients stay suspended: see [`EventDetails::incident`].
+        SuspensionStarted = "suspension_started",
+        /// That incident has ended.
+        SuspensionEnded = "suspension_ended",
+        /// A circuit gets only client errors: see [`EventDetails::incident`].
+        WrongRequestsStarted = "wrong_requests_started",
+        /// The incident of client errors has ended.
+        WrongRequestsEnded = "wrong_requests_ended",
+        /// The kept settings of a removed circuit are gone, by `Unregister` or because their table
+        /// is full. The event has no states.
+        SettingsForgotten = "settings_forgotten",
+        /// `Configure` has changed the kept settings of a removed circuit.
+        SettingsChanged = "settings_changed",
+        /// No call has got an answer for a minute: see [`EventDetails::incident`].
+        UnansweredStarted = "unanswered_started",
+        /// The incident of unanswered calls has ended.
+        UnansweredEnded = "unanswered_ended",
     }
 }
 
@@ -228,93 +222,45 @@ named_enum! {
     }
 }
 
-/// What an event is about. That decides who sees it, and whose policy it changes.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Subject {
-    Circuit,
-    AllPolicies,
-    Cluster,
-    Administration,
-}
-
-impl EventSubkind {
-    /// The feature level that added the subkind. Up to 5, its number is also the `vocabulary` of
-    /// clients.
-    pub const fn level(self) -> FeatureLevel {
-        self.properties().0
-    }
-
-    /// The [`Event::kind`] of an event with this subkind and this new state.
-    pub fn kind(self, new_state: Option<StateName>) -> EventKind {
-        self.properties().2.unwrap_or(match new_state {
-            Some(StateName::Open) => EventKind::CircuitOpened,
-            Some(StateName::HalfOpen) => EventKind::CircuitHalfOpened,
-            Some(StateName::Closed) | None => EventKind::CircuitClosed,
-        })
-    }
-
-    /// Level, subject and kind. Without a kind, it is that of a transition to the new state.
-    const fn properties(self) -> (FeatureLevel, Subject, Option<EventKind>) {
-        let configured = Some(EventKind::Configured);
-        match self {
-            Self::ClusterUpgraded => (FeatureLevel::SECOND, Subject::Cluster, configured),
-            Self::ExpiryChanged => (FeatureLevel::SECOND, Subject::Circuit, configured),
-            Self::ReporterSuspect => (FeatureLevel::THIRD, Subject::Circuit, configured),
-            Self::CallsReported => (FeatureLevel::THIRD, Subject::Circuit, Some(EventKind::Success)),
-            Self::ModeChanged => (FeatureLevel::FOURTH, Subject::Circuit, None),
-            Self::ProfileChanged => (FeatureLevel::FOURTH, Subject::AllPolicies, configured),
-            Self::ShadowOpened
-            | Self::ShadowHalfOpened
-            | Self::ShadowClosed
-            | Self::ShadowReset
-            | Self::ShadowReporterSuspect => (FeatureLevel::FOURTH, Subject::Circuit, configured),
-            Self::TokenCreated | Self::TokenRevoked | Self::ClusterChanged => {
-                (FeatureLevel::FIFTH, Subject::Administration, configured)
-            }
-            Self::SheddingStarted | Self::SheddingChanged | Self::SheddingEnded | Self::EntryChanged => {
-                (FeatureLevel::EIGHTH, Subject::Circuit, configured)
-            }
-            Self::ConditionUpdated | Self::SuspensionStarted | Self::SuspensionEnded => {
-                (FeatureLevel::ELEVENTH, Subject::Circuit, configured)
-            }
-            Self::WrongRequestsStarted | Self::WrongRequestsEnded | Self::SettingsForgotten => {
-                (FeatureLevel::TWELFTH, Subject::Circuit, configured)
-            }
-            Self::SettingsChanged => (FeatureLevel::THIRTEENTH, Subject::Circuit, configured),
-            Self::UnansweredStarted | Self::UnansweredEnded => {
-                (FeatureLevel::FIFTEENTH, Subject::Circuit, configured)
-            }
-        }
+impl EventKind {
+    /// Whether events of this kind only count calls.
+    pub fn is_report(self) -> bool {
+        matches!(self, Self::Success | Self::Failure | Self::CallsReported)
     }
 }
 
 impl Event {
-    /// The name of the subkind or kind, in filters, on the command line and in the documentation.
+    /// The name of the kind, in filters, on the command line and in the documentation.
     pub fn type_name(&self) -> &'static str {
-        self.subkind.map_or(self.kind.name(), EventSubkind::name)
+        self.kind.name()
+    }
+
+    /// The kind, as far as the effect on a circuit's callers goes: a change of the mode counts as
+    /// the transition to its new state, and `CallsReported` as a `Success` with the count 0.
+    pub fn counts_as(&self) -> EventKind {
+        match (self.kind, self.new_state) {
+            (EventKind::CallsReported, _) => EventKind::Success,
+            (EventKind::ModeChanged, Some(StateName::Open)) => EventKind::CircuitOpened,
+            (EventKind::ModeChanged, Some(StateName::HalfOpen)) => EventKind::CircuitHalfOpened,
+            (EventKind::ModeChanged, _) => EventKind::CircuitClosed,
+            (kind, _) => kind,
+        }
     }
 
     /// Whether the policy of every circuit may be another one after this event.
     pub fn changes_all_policies(&self) -> bool {
-        self.subject() == Subject::AllPolicies
+        self.name.is_none() && matches!(self.kind, EventKind::Configured | EventKind::ProfileChanged)
     }
 
     /// Whether the event is about tokens or members. Callers with limited scopes do not see it.
     pub fn is_administrative(&self) -> bool {
-        self.subject() == Subject::Administration
-    }
-
-    fn subject(&self) -> Subject {
-        match self.subkind {
-            Some(subkind) => subkind.properties().1,
-            None if self.name.is_none() && self.kind == EventKind::Configured => Subject::AllPolicies,
-            None => Subject::Circuit,
-        }
+        use EventKind::{ClusterChanged, TokenCreated, TokenRevoked};
+        matches!(self.kind, TokenCreated | TokenRevoked | ClusterChanged)
     }
 
     /// Whether the event only counts calls.
     pub fn is_report(&self) -> bool {
-        matches!(self.kind, EventKind::Success | EventKind::Failure)
+        self.kind.is_report()
     }
 
     /// Whether the event changed the state of a registered circuit.
@@ -326,24 +272,24 @@ impl Event {
     /// rejecting calls, or with which a mode begins or ends. `None`: it is another event.
     ///
     /// No event follows the recent calls, so it is never [`Condition::Failing`]. Only
-    /// [`EventSubkind::ConditionUpdated`] follows a ramp. The events between open and half-open
+    /// [`EventKind::ConditionUpdated`] follows a ramp. The events between open and half-open
     /// have no condition.
     pub fn condition(&self) -> Option<Condition> {
-        use EventSubkind::{ModeChanged, SheddingChanged, SheddingEnded, SheddingStarted};
+        use EventKind::{ConditionUpdated, ModeChanged, SheddingChanged, SheddingEnded, SheddingStarted};
         let details = self.details.as_deref();
         let is_closed = |state: Option<StateName>| state.is_none_or(|state| state == StateName::Closed);
         let has_incident = details.is_some_and(|details| details.incident.is_some());
-        let is_change = match self.subkind {
-            Some(ModeChanged | EventSubkind::ConditionUpdated) => true,
-            Some(SheddingStarted | SheddingChanged | SheddingEnded) => details?.shadow.is_none(),
-            Some(_) => false,
-            None => has_incident || is_closed(self.previous_state) != is_closed(self.new_state),
+        let is_change = match self.kind {
+            ModeChanged | ConditionUpdated => true,
+            SheddingStarted | SheddingChanged | SheddingEnded => details?.shadow.is_none(),
+            kind if kind.is_added() => false,
+            _ => has_incident || is_closed(self.previous_state) != is_closed(self.new_state),
         };
         if !is_change {
             return None;
         }
         let shedding = details.and_then(|details| details.shedding.as_deref());
-        let shedding = shedding.filter(|_| self.subkind != Some(SheddingEnded));
+        let shedding = shedding.filter(|_| self.kind != SheddingEnded);
         let signs = Signs {
             mode: (details.and_then(|details| details.mode)).map_or(Mode::Normal, |change| change.mode),
             state: self.new_state.unwrap_or(StateName::Closed),

@@ -175,6 +175,7 @@ impl FeatureLevel {
     /// - A circuit without a declared policy takes the first one that a service declares.
     /// - A full table can give up an eviction candidate that is failing, which ends its incident.
     /// - A change of a policy can have a reason.
+    /// - The type of each event says what happened, and `configured` selects no other types.
     pub const FIFTEENTH: Self = Self(15);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::FIFTEENTH;
@@ -365,6 +366,8 @@ features! {
     takes_first_policy: FIFTEENTH,
     /// A list of candidates can name circuits that are open or have an incident.
     evicts_failing_circuits: FIFTEENTH,
+    /// Each event is stored and sent with its own type, and none as `configured` with a subtype.
+    has_all_event_types: FIFTEENTH,
 }
 
 impl Default for FeatureLevel {

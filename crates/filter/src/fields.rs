@@ -174,7 +174,6 @@ fn classes(event: &Event) -> Value<'_> {
 /// An event with a value in every field.
 pub(crate) fn sample() -> Event {
     Event {
-        subkind: None,
         revision: 1,
         time: ClusterTime::from_micros(1_700_000_000_000_000),
         name: CircuitName::new(Some("scope"), "identifier").ok(),
@@ -187,8 +186,6 @@ pub(crate) fn sample() -> Event {
         metadata: SharedMetadata::default(),
         generation: 2,
         count: 1,
-        expires_at: None,
-        permit: None,
         openings_in_a_row: 1,
         details: Some(Box::new(EventDetails {
             rule: Some(Box::new(DecidingRule {
@@ -234,6 +231,7 @@ pub(crate) fn sample() -> Event {
             profile: Some("profile".into()),
             ..EventDetails::default()
         })),
+        ..Event::default()
     }
 }
 

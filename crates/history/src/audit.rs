@@ -150,11 +150,14 @@ pub(crate) enum Source {
 impl Source {
     /// Of a stored event.
     pub(crate) fn of(event: &[u8]) -> Self {
+        use v1::EventType::{Configured, EntryChanged, ModeChanged, SettingsChanged, SettingsForgotten};
         let kind = Kind::decode(event).unwrap_or_default();
-        match (kind.r#type(), kind.cause()) {
-            (_, v1::Cause::Manual) | (v1::EventType::ModeChanged, _) => Self::Operator,
-            (v1::EventType::Configured, _) if kind.by_registration => Self::Service,
-            (v1::EventType::Configured, _) if !kind.is_about_calls() => Self::Operator,
+        match kind.r#type() {
+            _ if kind.cause() == v1::Cause::Manual => Self::Operator,
+            ModeChanged | EntryChanged | SettingsForgotten | SettingsChanged => Self::Operator,
+            Configured if kind.by_registration => Self::Service,
+            // Below feature level 15, sheddings and incidents have this type, too.
+            Configured if !kind.is_about_calls() => Self::Operator,
             _ if kind.ends_incident() => Self::Recovery,
             _ => Self::Traffic,
         }

@@ -78,7 +78,7 @@ impl<'a> Report<'a> {
     pub(crate) fn of(event: &'a Event) -> Option<Self> {
         let count = event.count;
         let counted = match event.kind {
-            EventKind::Success => Summary {
+            EventKind::Success | EventKind::CallsReported => Summary {
                 successes: count,
                 leading_successes: count,
                 ..Summary::default()

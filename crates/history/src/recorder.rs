@@ -310,7 +310,7 @@ impl Running {
             None => self.circuits.entry(name.clone()).or_default(),
         };
         match event.kind {
-            EventKind::Success | EventKind::Failure => {
+            kind if kind.is_report() => {
                 let report = Report::of(event)?;
                 let repetition = Repetition::expected_after(event, &report);
                 circuit.add_outcomes(&report);
@@ -395,8 +395,8 @@ pub(crate) fn stored_event(event: &Event) -> v1::Event {
 impl Repetition {
     /// What this event would repeat.
     fn by(event: &Event) -> Option<Self> {
-        let is_plain = event.details.is_none() && event.subkind.is_none();
-        (is_plain && matches!(event.kind, EventKind::Success | EventKind::Failure)).then_some(Self {
+        let has_outcomes = matches!(event.kind, EventKind::Success | EventKind::Failure);
+        (has_outcomes && event.details.is_none()).then_some(Self {
             revision: event.revision,
             kind: event.kind,
             count: event.count,

@@ -49,8 +49,8 @@ export const LINKED_STATES = {
 /** The shares between the groups of failing circuits. Rows with about the same share keep their places. */
 const RANK_SHARES = [0.5, 0.2, 0.05, NOTABLE_SHARE, 0];
 
-/** These events have the type `configured`, but say all that has changed. */
-const WITHOUT_POLICY = ["condition_updated", "suspension_started"];
+/** These events say all that has changed. After the others with a subtype, the circuit is read again. */
+const COMPLETE = ["shedding_started", "shedding_changed", "shedding_ended", "condition_updated", "suspension_started"];
 
 /** @returns {Counts} */
 const noCircuits = () => ({ down: 0, limited: 0, failing: 0, forced: 0, healthy: 0 });
@@ -181,10 +181,10 @@ export class Model {
     const circuit = this.get(event.name);
     if (circuit && event.revision <= circuit.revision) return false;
     this.set(changed(circuit ?? unknown(event.name), event));
-    const hasPolicy = (event.type === "configured" && !event.shedding && !WITHOUT_POLICY.includes(event.subtype ?? "")) || event.type === "registration";
+    const isIncomplete = event.subtype ? !COMPLETE.includes(event.subtype) : ["configured", "registration"].includes(event.type);
     // The condition of an event does not cover a ramp.
     const lacksCondition = event.condition && event.ramp_ends_at;
-    return !circuit || hasPolicy || Boolean(lacksCondition);
+    return !circuit || isIncomplete || Boolean(lacksCondition);
   }
 
   /**

@@ -316,6 +316,7 @@ export function happened(event) {
   }
   if (event.subtype === "settings_forgotten") return "The kept settings were forgotten";
   if (event.subtype === "settings_changed") return "The kept settings were changed";
+  if (event.subtype === "entry_changed") return "Policy changed before the registration";
   switch (type) {
     case "mode_changed":
       if (!mode || mode.mode === "normal") return cause === "expiry" ? "The mode ended" : `The mode ended${byHand}`;
@@ -327,7 +328,7 @@ export function happened(event) {
     case "connection_removed":
       return `Removed, because it was not used${event.incident?.ended_as ? `. Its incident ${unrecovered(event.incident)}` : ""}`;
     case "configured":
-      return event.subtype === "entry_changed" ? "Policy changed before the registration" : "Policy changed";
+      return "Policy changed";
     case "failure": {
       const since = event.since && clock(event.since) !== clock(event.time) ? ` since ${clock(event.since)}` : "";
       return [counted(count, "failed call") + since, classFigures(classes)].filter(Boolean).join(", ");

@@ -102,6 +102,19 @@ const HISTORY = [
   "shadow_half_opened",
   "shadow_closed",
   "shadow_reset",
+  "shedding_started",
+  "shedding_changed",
+  "shedding_ended",
+  "entry_changed",
+  "condition_updated",
+  "suspension_started",
+  "suspension_ended",
+  "wrong_requests_started",
+  "wrong_requests_ended",
+  "settings_forgotten",
+  "settings_changed",
+  "unanswered_started",
+  "unanswered_ended",
 ];
 const WITHOUT_PLAIN_SUCCESSES = 'event.type != "success" || event.summary.failures > 0';
 

@@ -29,9 +29,9 @@ pub mod internal {
     include!("generated/brama.internal.v1.rs");
 }
 
-/// The newest `vocabulary` of `SubscribeRequest` and `WatchRequest`. It contains all types and
-/// causes of events in this crate.
-pub const VOCABULARY: u32 = 5;
+/// What our clients send as `vocabulary`. Nodes of 0.14.0 need at least 5, or they treat the client
+/// as one of an earlier release. Today's nodes recognize the clients of 0.14.0 by a lower value.
+pub const VOCABULARY: u32 = 6;
 
 /// The compiled descriptors of `brama.v1`, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!("generated/brama.v1.binpb");

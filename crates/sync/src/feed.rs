@@ -19,7 +19,7 @@ use std::sync::Arc;
 use tokio::time::Instant;
 
 use brama_core::circuit::StateName;
-use brama_core::event::{Event, EventKind, EventSubkind};
+use brama_core::event::{Event, EventKind};
 
 use crate::admitted::Admitted;
 use crate::clients::ClientId;
@@ -210,21 +210,21 @@ impl Feed {
             news.run = if self.is_large { event.failure_count } else { 0 };
             return;
         }
-        match (event.kind, event.subkind) {
+        match event.kind {
             // A probe that begins or expires changes no view.
-            (EventKind::ProbeGranted | EventKind::ProbeExpired, _) => return,
+            EventKind::ProbeGranted | EventKind::ProbeExpired => return,
             // `ReporterSuspect` suspends the clients in `suspects`. Its *shadow* form only records
             // that they would be suspended, if an operator's mode did not overrule the policy.
-            (_, Some(EventSubkind::ShadowReporterSuspect)) => return,
-            (_, Some(EventSubkind::ReporterSuspect)) if has_fleet_rules => {
+            EventKind::ShadowReporterSuspect => return,
+            EventKind::ReporterSuspect if has_fleet_rules => {
                 let details = event.details.iter();
                 return news
                     .suspended
                     .extend(details.flat_map(|details| &details.suspects));
             }
-            (_, Some(EventSubkind::ReporterSuspect)) => self.suspicion = Some(Arc::new(event.clone())),
+            EventKind::ReporterSuspect => self.suspicion = Some(Arc::new(event.clone())),
             // A new mode, such as `forced_open`, ends the suspensions.
-            (_, Some(EventSubkind::ModeChanged)) => self.suspicion = None,
+            EventKind::ModeChanged => self.suspicion = None,
             _ => {}
         }
         self.changed_at = event.revision;

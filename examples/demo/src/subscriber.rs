@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::Context;
-use brama_client::{Client, ClientEvent, Event, EventSubkind, Events, From, SheddingCause, Subscription};
+use brama_client::{Client, ClientEvent, Event, EventKind, Events, From, SheddingCause, Subscription};
 use futures::StreamExt;
 use tokio::fs::File;
 use tokio::io::{AsyncWriteExt, BufWriter};
@@ -77,14 +77,14 @@ fn to_message(event: &Event) -> CircuitEvent {
 }
 
 fn shedding_after(event: &Event) -> Option<Shedding> {
-    match event.subkind? {
-        EventSubkind::SheddingStarted | EventSubkind::SheddingChanged => {
+    match event.kind {
+        EventKind::SheddingStarted | EventKind::SheddingChanged => {
             Some(match event.details.as_ref()?.shedding.as_ref()?.cause {
                 SheddingCause::Outage => Shedding::Stop,
                 _ => Shedding::Limit,
             })
         }
-        EventSubkind::SheddingEnded => Some(Shedding::Ended),
+        EventKind::SheddingEnded => Some(Shedding::Ended),
         _ => None,
     }
 }

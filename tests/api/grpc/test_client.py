@@ -76,14 +76,14 @@ class ClientTest(unittest.TestCase):
             window=types_pb2.Window(calls=100),
             minimum_calls=4,
         )
-        request = circuits_pb2.RegisterRequest(name=self.name, policy=policy, vocabulary=3, actor="python")
+        request = circuits_pb2.RegisterRequest(name=self.name, policy=policy, actor="python")
         self.circuits[0].Register(request, timeout=PATIENCE)
         outcomes = [circuits_pb2.OUTCOME_SUCCESS] * 2 + [circuits_pb2.OUTCOME_FAILURE] * 2
         item = circuits_pb2.ReportItem(name=self.name, outcomes=outcomes, classes={"timeout": 2})
         report = self.circuits[1].Report(circuits_pb2.ReportRequest(items=[item]), timeout=PATIENCE)
         self.assertEqual(report.items[0].state, types_pb2.STATE_OPEN)
 
-        events, _ = self.subscribe(node=2, count=4, oldest=True, vocabulary=3)
+        events, _ = self.subscribe(node=2, count=4, oldest=True)
         registered, opened = events[0], events[-1]
         self.assertEqual(registered.actor, "python")
         self.assertEqual(opened.rule.kind, events_pb2.RULE_KIND_FAILURE_RATE)

@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use brama_core::circuit::StateName;
-use brama_core::event::{Cause, Event, EventDetails, EventKind, EventSubkind, ModeChange, ShadowStates};
+use brama_core::event::{Cause, Event, EventDetails, EventKind, ModeChange, ShadowStates};
 use brama_core::status::mode::Mode;
 use brama_core::{CircuitName, ClusterTime, Metadata};
 use brama_filter::Filter;
@@ -42,7 +42,7 @@ static EVENTS: LazyLock<[Event; 4]> = LazyLock::new(|| {
         generation: u64::MAX,
         count: u64::MAX,
         openings_in_a_row: u32::MAX,
-        subkind: Some(EventSubkind::ClusterUpgraded),
+        kind: EventKind::ClusterUpgraded,
         ..Event::default()
     };
     let details = EventDetails {
@@ -59,7 +59,7 @@ static EVENTS: LazyLock<[Event; 4]> = LazyLock::new(|| {
         ..EventDetails::default()
     };
     let mode_changed = Event {
-        subkind: Some(EventSubkind::ModeChanged),
+        kind: EventKind::ModeChanged,
         details: Some(Box::new(details)),
         ..opened.clone()
     };

@@ -164,9 +164,9 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
                 policy,
                 metadata,
                 if_exists,
-                knows_added_options,
                 caller,
                 // The node sets them.
+                knows_added_options: _,
                 is_restricted: _,
                 registrant: _,
             } = &**register;
@@ -178,7 +178,7 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
                 metadata: convert::metadata_message(metadata),
                 // Both enums begin with the default, refusal.
                 if_exists: *if_exists as i32,
-                vocabulary: if *knows_added_options { VOCABULARY } else { 0 },
+                vocabulary: VOCABULARY,
                 actor,
                 origin,
                 deployment: None,

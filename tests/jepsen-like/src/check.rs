@@ -164,7 +164,16 @@ impl Evidence {
     }
 }
 
-/// Whether an event only tells a new condition. Its type is that of a configuration.
+/// The type by which the checkers judge an event. Below feature level 15, every event with a
+/// subtype has the type `configured`, and one run can have events of both levels.
+fn checked_type(event: &v1::Event) -> v1::EventType {
+    match event.subtype {
+        Some(_) => v1::EventType::Configured,
+        None => event.r#type(),
+    }
+}
+
+/// Whether an event only tells a new condition.
 fn updates_condition(event: &v1::Event) -> bool {
     event.subtype.as_deref() == Some("condition_updated")
 }

@@ -321,7 +321,7 @@ test("a condition that changes without an event comes from the node's list, unle
   model.set(circuit("e", { condition: "down", state: "open" }));
   const conditions = () => [..."abcde"].map((identifier) => model.get({ identifier })?.condition).join(" ");
   model.apply(event("b", "success", { revision: 11 }));
-  model.apply(event("c", "configured", { revision: 12, subtype: "shedding_started", shedding: {}, condition: "down" }));
+  model.apply(event("c", "shedding_started", { revision: 12, subtype: "shedding_started", shedding: {}, condition: "down" }));
   model.settle(["a", "b"].map((identifier) => circuit(identifier, { condition: "failing" })), 10);
   assert.equal(conditions(), "failing failing down healthy down");
   model.settle([circuit("c", { condition: "limited", shedding: {} })], 12);
@@ -416,7 +416,7 @@ test("the chart shows when a circuit has shed calls", () => {
   const shedding = (/** @type {number} */ seconds) => /** @type {any} */ ({ since: earlier(seconds) });
   const events = [
     event("a", "configured", { time: earlier(250), subtype: "shedding_ended", shedding: shedding(400) }),
-    event("a", "configured", { time: earlier(200), subtype: "shedding_started", shedding: shedding(200) }),
+    event("a", "shedding_started", { time: earlier(200), subtype: "shedding_started", shedding: shedding(200) }),
     event("a", "failure", { time: earlier(180) }),
     event("a", "circuit_opened", { time: earlier(150), new_state: "open" }),
     event("a", "circuit_closed", { time: earlier(100), previous_state: "open", incident: { ended_at: earlier(100), shedding: shedding(200) } }),
@@ -527,7 +527,7 @@ test("the admitted share is the measured one, and the limit is beside it", () =>
   assert.equal(detail(limited({ shedding: undefined }), NOW), "admits 45 %, ramp");
   assert.match(meaning(limited({ limit: queue }), NOW), /^45 % of the calls pass.*overloaded\. The fleet may run about 12 calls at a time\.$/);
   assert.match(meaning(limited({ limit: quota }), NOW), /overloaded\. Each replica may begin 4\.5 calls a second\.$/);
-  assert.equal(happened(event("a", "configured", { subtype: "shedding_started", shedding })), "Began to shed calls because of an overload");
+  assert.equal(happened(event("a", "shedding_started", { subtype: "shedding_started", shedding })), "Began to shed calls because of an overload");
 });
 
 test("silence is no recovery", () => {
@@ -628,5 +628,5 @@ test("the scopes of a token are names or prefixes", () => {
 });
 
 test("a change of kept settings is no change of a registered circuit", () => {
-  assert.equal(happened(event("a", "configured", { subtype: "settings_changed" })), "The kept settings were changed");
+  assert.equal(happened(event("a", "settings_changed", { subtype: "settings_changed" })), "The kept settings were changed");
 });

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use brama_core::circuit::StateName;
-use brama_core::event::{Event, EventKind, EventSubkind};
+use brama_core::event::{Event, EventKind};
 use brama_core::status::mode::Mode;
 
 use crate::{Nodes, ShownCircuit};
@@ -44,22 +44,21 @@ pub(crate) fn name(event: &Event) -> Option<&str> {
 /// The kind that the event would have if the circuit had no mode. `None`: it does not change the
 /// state.
 pub(crate) fn transition(event: &Event) -> Option<EventKind> {
-    match event.subkind {
-        None => Some(event.kind),
-        Some(EventSubkind::ShadowOpened) => Some(EventKind::CircuitOpened),
-        Some(EventSubkind::ShadowHalfOpened) => Some(EventKind::CircuitHalfOpened),
-        Some(EventSubkind::ShadowClosed) => Some(EventKind::CircuitClosed),
-        Some(EventSubkind::ShadowReset) => Some(EventKind::CircuitReset),
-        Some(_) => None,
+    match event.kind {
+        EventKind::ShadowOpened => Some(EventKind::CircuitOpened),
+        EventKind::ShadowHalfOpened => Some(EventKind::CircuitHalfOpened),
+        EventKind::ShadowClosed => Some(EventKind::CircuitClosed),
+        EventKind::ShadowReset => Some(EventKind::CircuitReset),
+        kind => (!kind.is_added()).then_some(kind),
     }
 }
 
 fn after(before: Option<ShownCircuit>, event: &Event) -> Option<ShownCircuit> {
     let details = event.details.as_deref();
-    let (mode, underlying) = match (event.kind, event.subkind) {
-        (EventKind::ConnectionUnregistered | EventKind::ConnectionRemoved, _) => return None,
-        (EventKind::Registration, _) => (Mode::Normal, event.new_state?),
-        (_, Some(EventSubkind::ModeChanged)) => (details?.mode?.mode, before?.underlying),
+    let (mode, underlying) = match event.kind {
+        EventKind::ConnectionUnregistered | EventKind::ConnectionRemoved => return None,
+        EventKind::Registration => (Mode::Normal, event.new_state?),
+        EventKind::ModeChanged => (details?.mode?.mode, before?.underlying),
         _ => {
             let before = before?;
             let underlying = match details.and_then(|details| details.shadow) {

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use brama_core::ClusterTime;
 use brama_core::command::bulk::BulkAction;
 use brama_core::command::query::Totals;
-use brama_core::event::{Cause, Event, EventKind, EventSubkind};
+use brama_core::event::{Cause, Event, EventKind};
 use brama_core::policy::Expiry;
 
 use self::controls::Profile;
@@ -323,7 +323,7 @@ fn openings(
             (event.expires_at != Some(expected))
                 .then(|| Broken::new("G4", format!("{event:?} should end at {expected}")))
         };
-        if event.subkind == Some(EventSubkind::ExpiryChanged) {
+        if event.kind == EventKind::ExpiryChanged {
             let Some(period) = open.get_mut(name) else {
                 broken.push(Broken::new("G9", format!("the circuit was not open: {event:?}")));
                 continue;

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use brama_controller::{Explained, Rule};
 use brama_core::Machine;
-use brama_core::event::{Event, EventKind, EventSubkind};
+use brama_core::event::{Event, EventKind};
 
 use super::network::CIRCUIT;
 
@@ -135,13 +135,10 @@ impl Journal {
             u32::from(event.kind == EventKind::CircuitOpened && event.openings_in_a_row == 1);
         decisions.half_openings += u32::from(event.kind == EventKind::CircuitHalfOpened);
         decisions.probes += u32::from(event.kind == EventKind::ProbeGranted);
-        decisions.sheddings += u32::from(event.subkind == Some(EventSubkind::SheddingStarted));
+        decisions.sheddings += u32::from(event.kind == EventKind::SheddingStarted);
         decisions.shedding_events += u32::from(shedding.is_some());
 
-        let mut text = event
-            .subkind
-            .map_or(event.kind.name(), EventSubkind::name)
-            .to_owned();
+        let mut text = event.kind.name().to_owned();
         if let Some(shedding) = shedding {
             text += &format!(" ({})", shedding.cause.name());
         }

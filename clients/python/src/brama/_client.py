@@ -210,8 +210,7 @@ class Client:
 
         Without `circuits` and `scope` it gets those of all circuits, and with `events=()` all
         types. "condition_change" selects those with which the fleet starts and stops rejecting
-        calls. They are for people and dashboards: to pause, use `Circuit.wait_ready`. A subtype,
-        such as "condition_updated", selects its events, too.
+        calls. They are for people and dashboards: to pause, use `Circuit.wait_ready`.
 
         `after` is the cursor of an earlier event. Waits for at most `timeout` for the cluster, and
         keeps trying after that. Raises `ClusterError` if the cluster refuses.

@@ -42,7 +42,10 @@ class Event:
 
     @property
     def subtype(self) -> str | None:
-        """What has happened, if `type` has no value for it, such as "suspension_started"."""
+        """Repeats a newer `type`, such as "suspension_started".
+
+        A cluster below feature level 15 gives these events the type "configured".
+        """
         return self.data.get("subtype") or None
 
     @property

@@ -9,7 +9,7 @@ import type { Context } from "./context.js";
 export interface CircuitEvent {
   /** A name such as `circuit_opened`. `gap` says that the cluster no longer has some events. */
   readonly type: string;
-  /** What has happened, if `type` is too coarse: for example `condition_updated`. */
+  /** Repeats a newer `type`, which is `configured` instead below feature level 15. */
   readonly subtype?: string | undefined;
   readonly circuit: string | undefined;
   readonly scope: string | undefined;

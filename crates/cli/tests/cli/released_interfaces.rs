@@ -392,7 +392,14 @@ fn missing(expected: &[&str], response: &[String]) -> Vec<String> {
 
 /// The JSON fields or words of the expected line that the other line does not have.
 fn missing_parts(expected: &str, line: &str) -> Vec<String> {
-    if let (Ok(expected), Ok(line)) = (serde_json::from_str(expected), serde_json::from_str(line)) {
+    if let (Ok(mut expected), Ok(line)) = (
+        serde_json::from_str::<Value>(expected),
+        serde_json::from_str(line),
+    ) {
+        // An upgrade step of the changelog: from feature level 15, the subtype is the type.
+        if let Some(subtype) = expected.pointer("/event/subtype").cloned() {
+            expected["event"]["type"] = subtype;
+        }
         return differences(&expected, &line, has_same_format);
     }
     let words: BTreeSet<_> = line.split(' ').collect();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use brama_core::command::reply::Reply;
 use brama_core::command::{Batch, Bootstrap, ClusterId, Command};
 use brama_core::event::event_log::KeptEvent;
-use brama_core::event::{Event, EventSubkind};
+use brama_core::event::{Event, EventKind};
 use brama_core::limits::MAX_FIRE;
 use brama_core::{CircuitName, ClusterTime, FeatureLevel, Machine, Refusal};
 use brama_proto::{convert, v1, view};
@@ -173,7 +173,7 @@ impl State {
             .unwrap_or_default()
         {
             self.last_events.insert(event.name.clone(), event.revision);
-            if let (Some(name), Some(EventSubkind::ReporterSuspect)) = (&event.name, event.subkind) {
+            if let (Some(name), EventKind::ReporterSuspect) = (&event.name, event.kind) {
                 self.suspicions.insert(name.clone(), Event::clone(&event));
             }
         }

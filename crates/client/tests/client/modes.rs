@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::support::{Cluster, LONG, patient, with_own_clock, within};
 use brama_client::testing::FakeCluster;
 use brama_client::{
-    Bulk, BulkAction, CallError, Circuit, CircuitMode, CircuitStatus, Client, Configure, Error, EventSubkind,
+    Bulk, BulkAction, CallError, Circuit, CircuitMode, CircuitStatus, Client, Configure, Error, EventKind,
     Expiry, From, GlobalOptions, Mode, Origin, Policy, Profile, Register, Selector, StateName, Subscription,
     WatchItem,
 };
@@ -78,9 +78,9 @@ impl Test {
         self.cluster.status(self.circuit.name()).unwrap()
     }
 
-    fn has_event(&self, subkind: EventSubkind) -> bool {
+    fn has_event(&self, kind: EventKind) -> bool {
         let events = self.cluster.events();
-        events.iter().any(|event| event.subkind == Some(subkind))
+        events.iter().any(|event| event.kind == kind)
     }
 }
 
@@ -162,7 +162,7 @@ async fn all_calls_pass_while_a_policy_is_on_trial() {
             test.circuit.call(works()).await.unwrap();
         }
     }
-    assert!(test.has_event(EventSubkind::ShadowOpened));
+    assert!(test.has_event(EventKind::ShadowOpened));
     // With the mode, the ramp ends.
     let normal = CircuitMode::Normal;
     test.cluster.set_mode(&test.circuit, normal).await.unwrap();
@@ -204,7 +204,7 @@ async fn a_mode_ends_the_suspension_of_a_client() {
     // The cluster suspects the client again after the expiry.
     test.cluster.advance(Duration::from_secs(60)).await;
     fail().await;
-    assert!(test.has_event(EventSubkind::ShadowReporterSuspect));
+    assert!(test.has_event(EventKind::ShadowReporterSuspect));
     test.circuit.call(works()).await.unwrap();
 }
 

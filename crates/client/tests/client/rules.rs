@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use brama_client::testing::FakeCluster;
 use brama_client::{
-    AddedOption, CallError, Circuit, CircuitStatus, ClassRule, Classified, Client, EventKind, EventSubkind,
-    Expiry, Failure, HttpStatus, NotMade, Policy, RuleKind, StateName, Window, circuit_breaker,
+    AddedOption, CallError, Circuit, CircuitStatus, ClassRule, Classified, Client, EventKind, Expiry,
+    Failure, HttpStatus, NotMade, Policy, RuleKind, StateName, Window, circuit_breaker,
 };
 use tokio::time::Instant;
 use tower::{ServiceExt, service_fn};
@@ -384,7 +384,7 @@ async fn only_the_sick_replica_stops_calling() {
     let events = test.cluster.events();
     let suspect = events
         .iter()
-        .find(|event| event.subkind == Some(EventSubkind::ReporterSuspect));
+        .find(|event| event.kind == EventKind::ReporterSuspect);
     assert_eq!(suspect.unwrap().details.as_ref().unwrap().suspects.len(), 1);
     let error = sick.call(fails()).await.unwrap_err();
     let CallError::Rejected { state, reason, .. } = &error else {

@@ -6,9 +6,8 @@ use std::time::Duration;
 use brama_client::testing::FakeCluster;
 use brama_client::{
     AddedOption, CallResults, CircuitMode, CircuitStatus, Client, ClientBuilder, ClusterTime, DecidingRule,
-    EffectivePolicy, Event, EventDetails, EventKind, EventSubkind, GlobalOptions, Incident, Kept, Name,
-    Order, Policy, PolicyChange, Registered, ReplacedMode, ReportDetails, Sample, StateName, Summary,
-    Trigger, Window,
+    EffectivePolicy, Event, EventDetails, GlobalOptions, Incident, Kept, Name, Order, Policy, PolicyChange,
+    Registered, ReplacedMode, ReportDetails, Sample, Summary, Trigger, Window,
 };
 
 #[test]
@@ -47,7 +46,6 @@ fn events_and_reports() {
         Event::is_audited,
         Event::is_report,
     ];
-    let _: fn(EventSubkind, Option<StateName>) -> EventKind = EventSubkind::kind;
     let details = EventDetails::default();
     let _: (Option<Box<PolicyChange>>, Option<Box<Incident>>, bool) =
         (details.policy_change, details.incident, details.by_registration);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::Circuit;
 use crate::event::incident::{BEFORE_INCIDENT_MS, Ending, Incident, LimitEffect, OngoingIncident, Trigger};
-use crate::event::{Cause, Event, EventSubkind, RuleKind};
+use crate::event::{Cause, Event, EventKind, RuleKind};
 use crate::feature_level::FeatureLevel;
 use crate::status::shedding::{Shedding, SheddingCause};
 use crate::status::state::StateName;
@@ -25,13 +25,13 @@ impl Circuit {
         self.controls.as_ref()?.incident.as_ref()
     }
 
-    /// The subkind of the event that ends its incident, if that is one of a closed circuit that
+    /// The kind of the event that ends its incident, if that is one of a closed circuit that
     /// sheds nothing.
-    pub(crate) fn end_of_closed_incident(&self) -> Option<EventSubkind> {
+    pub(crate) fn end_of_closed_incident(&self) -> Option<EventKind> {
         match self.ongoing_incident()?.at_start.trigger {
-            Trigger::Suspension(_) => Some(EventSubkind::SuspensionEnded),
-            Trigger::WrongRequests { .. } => Some(EventSubkind::WrongRequestsEnded),
-            Trigger::Unanswered { .. } => Some(EventSubkind::UnansweredEnded),
+            Trigger::Suspension(_) => Some(EventKind::SuspensionEnded),
+            Trigger::WrongRequests { .. } => Some(EventKind::WrongRequestsEnded),
+            Trigger::Unanswered { .. } => Some(EventKind::UnansweredEnded),
             _ => None,
         }
     }
@@ -148,8 +148,8 @@ impl Circuit {
         let shadow = details.and_then(|details| details.shadow);
         let new_state = shadow.map_or(event.new_state, |shadow| Some(shadow.new_state));
         let shedding = details.and_then(|details| details.shedding.as_deref());
-        let is_impaired = match event.subkind {
-            Some(EventSubkind::SheddingStarted | EventSubkind::SheddingChanged) => true,
+        let is_impaired = match event.kind {
+            EventKind::SheddingStarted | EventKind::SheddingChanged => true,
             _ if new_state == Some(StateName::HalfOpen) => return None,
             _ => new_state == Some(StateName::Open),
         };

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, Vector};
 
-use crate::event::{Cause, Event, EventKind, EventSubkind};
+use crate::event::{Cause, Event, EventKind};
 use crate::types::ids::CircuitName;
 use crate::types::shared_metadata::SharedMetadata;
 use crate::types::time::ClusterTime;
@@ -85,7 +85,7 @@ impl RecentChanges {
         self.bytes += event.cost_bytes();
         self.events.push_back(Arc::new(event.clone()));
         let is_unregistered = event.kind == EventKind::ConnectionUnregistered
-            || (event.subkind, event.cause) == (Some(EventSubkind::SettingsForgotten), Cause::Manual);
+            || (event.kind, event.cause) == (EventKind::SettingsForgotten, Cause::Manual);
         if let Some(name) = event.name.as_ref().filter(|_| is_unregistered) {
             self.unregistered.push(name, event.revision, (), 0);
             self.forget_cleanup(name);
@@ -134,21 +134,16 @@ impl Event {
     /// Whether the event is a manual command, or a change of a mode, a policy, rights or members.
     #[inline]
     pub fn is_audited(&self) -> bool {
-        match (self.kind, self.subkind) {
+        match self.kind {
             // Services can change metadata at any rate.
-            (EventKind::Configured, None) => !self
+            EventKind::Configured => !self
                 .details
                 .as_ref()
                 .is_some_and(|details| details.by_registration && !details.audited),
-            (
-                _,
-                Some(
-                    EventSubkind::ModeChanged
-                    | EventSubkind::EntryChanged
-                    | EventSubkind::SettingsForgotten
-                    | EventSubkind::SettingsChanged,
-                ),
-            ) => true,
+            EventKind::ModeChanged
+            | EventKind::EntryChanged
+            | EventKind::SettingsForgotten
+            | EventKind::SettingsChanged => true,
             _ => self.cause == Cause::Manual || self.name.is_none(),
         }
     }

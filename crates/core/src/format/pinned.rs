@@ -41,9 +41,7 @@ use crate::command::{
     Batch, Bootstrap, Caller, Command, Configure, CreateToken, Due, IfExists, PutProfile, RecordAction,
     Register, RemoveProfile, ReportBatch, ReportItem, RevokeToken, SessionStamp, SetMode,
 };
-use crate::event::{
-    Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, ModeChange, RuleKind, ShadowStates,
-};
+use crate::event::{Cause, DecidingRule, Event, EventDetails, EventKind, ModeChange, RuleKind, ShadowStates};
 use crate::feature_level::{self, FeatureLevel};
 use crate::layers::profile::Profile;
 use crate::limits::Limits;
@@ -343,8 +341,7 @@ fn every_variant_is_pinned() {
     check::<ItemReply>(answers(newest));
     check::<State>(circuits(newest));
     check::<StateName>(events(newest));
-    check::<EventKind>(events(newest));
-    check::<EventSubkind>(
+    check::<EventKind>(
         events(newest)
             .into_iter()
             .chain(of_layers.iter().map(|event| Event::clone(event))),
@@ -1227,7 +1224,8 @@ fn events(level: FeatureLevel) -> Vec<Event> {
         Some(StateName::HalfOpen),
     ];
     let causes = Cause::ALL.into_iter().cycle();
-    let kinds = EventKind::ALL.into_iter().zip(causes).enumerate();
+    let (first, added) = EventKind::ALL.split_at(12);
+    let kinds = first.iter().copied().zip(causes).enumerate();
     let events = kinds.map(|(i, (kind, cause))| Event {
         revision: 1000 + i as u64,
         time: TIME,
@@ -1244,23 +1242,23 @@ fn events(level: FeatureLevel) -> Vec<Event> {
         expires_at: Some(TIME),
         permit: Some(PermitId(9)),
         openings_in_a_row: 6,
-        subkind: None,
-        details: None,
+        ..Event::default()
     });
-    let subkinds = match level {
+    let added = match level {
         FeatureLevel::FIRST => &[][..],
-        FeatureLevel::SECOND => &EventSubkind::ALL[..2],
-        FeatureLevel::THIRD => &EventSubkind::ALL[..4],
-        FeatureLevel::FOURTH => &EventSubkind::ALL[..11],
-        _ if level < FeatureLevel::EIGHTH => &EventSubkind::ALL[..14],
-        _ if level < FeatureLevel::ELEVENTH => &EventSubkind::ALL[..18],
-        FeatureLevel::ELEVENTH => &EventSubkind::ALL[..21],
-        FeatureLevel::TWELFTH => &EventSubkind::ALL[..24],
-        _ if level < FeatureLevel::FIFTEENTH => &EventSubkind::ALL[..25],
-        _ => &EventSubkind::ALL,
+        FeatureLevel::SECOND => &added[..2],
+        FeatureLevel::THIRD => &added[..4],
+        FeatureLevel::FOURTH => &added[..11],
+        _ if level < FeatureLevel::EIGHTH => &added[..14],
+        _ if level < FeatureLevel::ELEVENTH => &added[..18],
+        FeatureLevel::ELEVENTH => &added[..21],
+        FeatureLevel::TWELFTH => &added[..24],
+        _ if level < FeatureLevel::FIFTEENTH => &added[..25],
+        _ => added,
     };
-    let new = subkinds.iter().map(|subkind| Event {
-        subkind: Some(*subkind),
+    let new = added.iter().map(|kind| Event {
+        kind: *kind,
+        legacy_kind: (!level.has_all_event_types()).then_some(EventKind::Configured),
         ..Event::default()
     });
     let mut events: Vec<_> = events.chain([Event::default()]).chain(new).collect();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::snapshot::Frozen;
-use crate::event::{Cause, Event, EventKind, EventSubkind};
+use crate::event::{Cause, Event, EventKind};
 use crate::limits::NewLimits;
 use crate::types::ids::ClusterId;
 use crate::types::metadata::Metadata;
@@ -55,19 +55,19 @@ impl Frozen {
         let state = &mut self.state;
         state.time = state.time.max(start);
         let lost_after = lost_after.map(|time| (LOST_AFTER_KEY, time.as_micros().to_string()));
-        let event = Event {
+        let mut event = Event {
             revision: state.events.revision() + 1,
             time: state.time,
-            kind: EventKind::Configured,
-            subkind: state
-                .feature_level
-                .has_tokens()
-                .then_some(EventSubkind::ClusterChanged),
+            kind: match state.feature_level.has_tokens() {
+                true => EventKind::ClusterChanged,
+                false => EventKind::Configured,
+            },
             cause: Cause::Manual,
             reason: Some(reason.into()),
             metadata: lost_after.into_iter().collect::<Metadata>().into(),
             ..Event::default()
         };
+        event.set_legacy_kind(state.feature_level);
         let limits = state.limits();
         state.events.push(event, &limits);
         self
@@ -132,7 +132,11 @@ mod tests {
                 (event.time, event.metadata.get(LOST_AFTER_KEY)),
                 (at(9), Some("7"))
             );
-            assert!(event.subkind.is_none_or(|subkind| subkind.level() <= level));
+            assert_eq!(event.kind == EventKind::ClusterChanged, level.has_tokens());
+            assert_eq!(
+                event.stored_kind() == EventKind::ClusterChanged,
+                level.has_all_event_types()
+            );
         }
     }
 

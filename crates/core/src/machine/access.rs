@@ -6,7 +6,7 @@ use super::Machine;
 use crate::access::{Credential, Rights, Token, TokenInfo, Tokens};
 use crate::command::reply::{Answer, Refusal, Reply};
 use crate::command::{Caller, CreateToken, RecordAction, RevokeToken};
-use crate::event::{Cause, Event, EventDetails, EventKind, EventSubkind};
+use crate::event::{Cause, Event, EventDetails, EventKind};
 use crate::limits::MAX_TOKENS;
 use crate::types::ids::Name;
 
@@ -38,7 +38,7 @@ impl Machine {
             rights: rights.clone(),
             created_at: self.state.time,
         };
-        self.record_token(EventSubkind::TokenCreated, &token, caller);
+        self.record_token(EventKind::TokenCreated, &token, caller);
         tokens.add(token);
         self.state.tokens = Arc::new(tokens);
         self.count_limited_scopes();
@@ -49,7 +49,7 @@ impl Machine {
         let mut tokens = (*self.state.tokens).clone();
         let removed = tokens.remove(&revoke.name);
         if let Some(token) = &removed {
-            self.record_token(EventSubkind::TokenRevoked, token, &revoke.caller);
+            self.record_token(EventKind::TokenRevoked, token, &revoke.caller);
             self.state.tokens = Arc::new(tokens);
             self.count_limited_scopes();
         }
@@ -72,21 +72,20 @@ impl Machine {
 
     pub(super) fn record_action(&mut self, action: &RecordAction) {
         let details = self.details_of(&action.caller);
-        self.record_access(EventSubkind::ClusterChanged, details, Some(action.action.clone()));
+        self.record_access(EventKind::ClusterChanged, details, Some(action.action.clone()));
     }
 
-    fn record_token(&mut self, subkind: EventSubkind, token: &Token, caller: &Caller) {
+    fn record_token(&mut self, kind: EventKind, token: &Token, caller: &Caller) {
         let details = EventDetails {
             token: Some(Box::new(TokenInfo::from(token))),
             ..self.details_of(caller)
         };
-        self.record_access(subkind, details, None);
+        self.record_access(kind, details, None);
     }
 
-    fn record_access(&mut self, subkind: EventSubkind, details: EventDetails, reason: Option<Arc<str>>) {
+    fn record_access(&mut self, kind: EventKind, details: EventDetails, reason: Option<Arc<str>>) {
         let event = Event {
-            kind: EventKind::Configured,
-            subkind: Some(subkind),
+            kind,
             cause: Cause::Manual,
             reason,
             details: details.boxed(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Machine, prefetch};
 use crate::command::reply::{Answer, Reply};
 use crate::command::{Batch, Bootstrap, Command};
-use crate::event::{Cause, Event, EventKind, EventSubkind};
+use crate::event::{Cause, Event, EventKind};
 use crate::feature_level::FeatureLevel;
 use crate::format::codec::{self, CodecError};
 use crate::types::ids::{CircuitId, ClusterId};
@@ -196,8 +196,7 @@ impl Machine {
         let begins = |feature: fn(FeatureLevel) -> bool| feature(level) && !feature(before);
         self.set_feature_level(level);
         let event = Event {
-            kind: EventKind::Configured,
-            subkind: Some(EventSubkind::ClusterUpgraded),
+            kind: EventKind::ClusterUpgraded,
             count: level.number().into(),
             ..Event::default()
         };

@@ -6,22 +6,33 @@
 use crate::circuit::rules::classes::without_failures;
 use crate::command::Command;
 use crate::command::reply::{Answer, ItemReply};
-use crate::event::{Cause, Event, EventKind, EventSubkind, RuleKind};
+use crate::event::{Cause, Event, EventKind, RuleKind};
 use crate::report::{Summary, Totals};
 
 /// Counts since the machine was created.
 #[derive(Clone, Debug, Default)]
 pub struct ApplyCounters {
-    events: [[u64; Cause::ALL.len()]; EventKind::ALL.len()],
+    events: ByKind<u64>,
+    /// By [`Event::counts_as`], so that a change of the mode counts as a transition.
+    causes: ByKind<[u64; Cause::ALL.len()]>,
     /// In the order of [`RuleKind::ALL`].
     openings: [u64; RuleKind::ALL.len()],
-    subkinds: [u64; EventSubkind::ALL.len()],
     commands: [[u64; 2]; COMMANDS.len()],
     outcomes: Totals,
     slow_calls: u64,
     items: [u64; ITEM_RESULTS.len()],
     repeated: u64,
     session_overflows: u64,
+}
+
+/// A value for each kind of event. An array of this length has no `Default` of its own.
+#[derive(Clone, Debug)]
+struct ByKind<T>([T; EventKind::ALL.len()]);
+
+impl<T: Copy + Default> Default for ByKind<T> {
+    fn default() -> Self {
+        Self([T::default(); _])
+    }
 }
 
 /// Defines `COMMANDS`, the names in metrics, and `command_index`, the position among them.
@@ -81,20 +92,13 @@ const TRANSITIONS: [EventKind; 4] = [
 impl ApplyCounters {
     /// Events by kind.
     pub fn events(&self) -> impl Iterator<Item = (EventKind, u64)> {
-        let count = |kind: EventKind| self.events[kind as usize].iter().sum();
-        EventKind::ALL.into_iter().map(move |kind| (kind, count(kind)))
-    }
-
-    /// Events of the kinds that were added after the first release. [`ApplyCounters::events`]
-    /// counts them, too.
-    pub fn subkinds(&self) -> impl Iterator<Item = (EventSubkind, u64)> {
-        EventSubkind::ALL.into_iter().zip(self.subkinds)
+        EventKind::ALL.into_iter().zip(self.events.0)
     }
 
     /// Transitions that clients obey, by kind and cause, including those with a count of 0.
     pub fn transitions(&self) -> impl Iterator<Item = (EventKind, Cause, u64)> {
         TRANSITIONS.into_iter().flat_map(move |kind| {
-            let count = move |cause: Cause| (kind, cause, self.events[kind as usize][cause as usize]);
+            let count = move |cause: Cause| (kind, cause, self.causes.0[kind as usize][cause as usize]);
             Cause::ALL.into_iter().map(count)
         })
     }
@@ -143,7 +147,8 @@ impl ApplyCounters {
     }
 
     pub(crate) fn count_event(&mut self, event: &Event) {
-        self.events[event.kind as usize][event.cause as usize] += 1;
+        self.events.0[event.kind as usize] += 1;
+        self.causes.0[event.counts_as() as usize][event.cause as usize] += 1;
         if (event.kind, event.cause) == (EventKind::CircuitOpened, Cause::Threshold) {
             let rule = event.details.as_ref().and_then(|details| details.rule.as_ref());
             // Below the third feature level, there is no other rule.
@@ -151,9 +156,6 @@ impl ApplyCounters {
             if let Some(at) = RuleKind::ALL.iter().position(|each| *each == kind) {
                 self.openings[at] += 1;
             }
-        }
-        if let Some(subkind) = event.subkind {
-            self.subkinds[subkind as usize] += 1;
         }
     }
 

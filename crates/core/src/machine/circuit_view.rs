@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::circuit::{Circuit, Transition};
-use crate::event::{Cause, Event, EventDetails, EventKind, EventSubkind, ShadowStates};
+use crate::event::{Cause, Event, EventDetails, EventKind, ShadowStates};
 use crate::status::mode::Mode;
 use crate::status::state::StateName;
 use crate::types::ids::CircuitName;
@@ -81,9 +81,8 @@ impl Circuit {
     /// The event of a new end of the open period.
     pub(super) fn expiry_changed(&self) -> Event {
         Event {
-            subkind: Some(EventSubkind::ExpiryChanged),
             expires_at: self.expires_at(),
-            ..self.event(EventKind::Configured, Cause::Request)
+            ..self.event(EventKind::ExpiryChanged, Cause::Request)
         }
     }
 }
@@ -132,13 +131,12 @@ impl Transition {
             return event;
         }
         Event {
-            kind: EventKind::Configured,
-            subkind: Some(match self.kind {
-                EventKind::CircuitOpened => EventSubkind::ShadowOpened,
-                EventKind::CircuitHalfOpened => EventSubkind::ShadowHalfOpened,
-                EventKind::CircuitReset => EventSubkind::ShadowReset,
-                _ => EventSubkind::ShadowClosed,
-            }),
+            kind: match self.kind {
+                EventKind::CircuitOpened => EventKind::ShadowOpened,
+                EventKind::CircuitHalfOpened => EventKind::ShadowHalfOpened,
+                EventKind::CircuitReset => EventKind::ShadowReset,
+                _ => EventKind::ShadowClosed,
+            },
             previous_state: Some(circuit.shown_name()),
             new_state: Some(circuit.shown_name()),
             ..event

@@ -7,7 +7,7 @@
 use super::{EventRecorder, Machine};
 use crate::circuit::{Circuit, State};
 use crate::event::incident::{Ending, Trigger};
-use crate::event::{Cause, Event, EventKind, EventSubkind};
+use crate::event::{Cause, Event, EventKind};
 use crate::status::mode::Mode;
 use crate::status::state::StateName;
 use crate::types::ids::{CircuitId, Name};
@@ -31,13 +31,13 @@ impl Machine {
                 && circuit.mode() == Mode::Normal
                 && circuit.ongoing_incident().is_none();
             let suspended = circuit.controlled().filter(|_| is_free)?.suspended.values();
-            let (subkind, reason) = match trigger {
+            let (kind, reason) = match trigger {
                 Trigger::Suspension(_) => (
-                    EventSubkind::SuspensionStarted,
+                    EventKind::SuspensionStarted,
                     &suspended.max_by_key(|own| own.revision)?.reason,
                 ),
-                Trigger::WrongRequests { .. } => (EventSubkind::WrongRequestsStarted, &circuit.last_reason),
-                Trigger::Unanswered { .. } => (EventSubkind::UnansweredStarted, &Some(UNANSWERED.into())),
+                Trigger::WrongRequests { .. } => (EventKind::WrongRequestsStarted, &circuit.last_reason),
+                Trigger::Unanswered { .. } => (EventKind::UnansweredStarted, &Some(UNANSWERED.into())),
                 _ => return None,
             };
             let (reason, failures) = match status {
@@ -45,9 +45,8 @@ impl Machine {
                 None => (reason.clone(), trigger.failures()),
             };
             let mut event = events.next(Event {
-                subkind: Some(subkind),
                 reason,
-                ..circuit.event(EventKind::Configured, Cause::Threshold)
+                ..circuit.event(kind, Cause::Threshold)
             });
             let incident = circuit.begin_incident(&event, trigger, service, failures);
             event.details.get_or_insert_default().incident = Some(Box::new(incident));
@@ -75,17 +74,16 @@ impl EventRecorder<'_> {
 
     /// The event has the state and the generation from before the change.
     fn record_incident_end(&mut self, circuit: &mut Circuit, ending: Option<Ending>) {
-        let Some(subkind) = circuit.end_of_closed_incident() else {
+        let Some(kind) = circuit.end_of_closed_incident() else {
             return;
         };
         let closed = Some(StateName::Closed);
         let mut event = self.next(Event {
-            subkind: Some(subkind),
             previous_state: closed,
             new_state: closed,
             generation: self.generation,
             openings_in_a_row: 0,
-            ..circuit.event(EventKind::Configured, Cause::Expiry)
+            ..circuit.event(kind, Cause::Expiry)
         });
         let followers = circuit.incident_webhooks();
         event.details.get_or_insert_default().incident =

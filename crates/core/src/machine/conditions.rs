@@ -6,7 +6,7 @@
 
 use super::{EventRecorder, Machine};
 use crate::circuit::Circuit;
-use crate::event::{Cause, Event, EventDetails, EventKind, EventSubkind};
+use crate::event::{Cause, Event, EventDetails, EventKind};
 use crate::mutants::{self, Mutant};
 use crate::status::condition::Condition;
 use crate::types::ids::CircuitId;
@@ -38,9 +38,8 @@ impl EventRecorder<'_> {
             ..EventDetails::default()
         };
         let event = Event {
-            subkind: Some(EventSubkind::ConditionUpdated),
             details: details.boxed(),
-            ..circuit.event(EventKind::Configured, cause)
+            ..circuit.event(EventKind::ConditionUpdated, cause)
         };
         self.record(event, Some(circuit));
     }

@@ -342,7 +342,7 @@ impl Digest {
             revision,
             time,
             name,
-            kind,
+            kind: _,
             previous_state,
             new_state,
             failure_count,
@@ -354,11 +354,12 @@ impl Digest {
             expires_at,
             permit,
             openings_in_a_row,
-            subkind,
             details,
+            legacy_kind: _,
+            subkind: _,
         } = event;
         let kinds = packed([
-            *kind as u8,
+            event.stored_kind() as u8,
             *cause as u8,
             previous_state.map_or(0, |state| state as u8 + 1),
             new_state.map_or(0, |state| state as u8 + 1),
@@ -368,7 +369,7 @@ impl Digest {
             u8::from(name.is_some()),
             u8::from(name.as_ref().is_some_and(|name| name.scope.is_some())),
             u8::from(is_plain) | u8::from(details.is_some()) << 1,
-            subkind.map_or(0, |subkind| subkind as u8 + 1),
+            event.stored_subkind().map_or(0, |subkind| subkind + 1),
         ]);
         self.words([
             *revision,
@@ -413,7 +414,7 @@ mod tests {
     use crate::circuit::rules::rule_state::Ramp;
     use crate::circuit::rules::window::{WindowCounts, WindowOptions};
     use crate::circuit::{self};
-    use crate::event::{Cause, EventKind, EventSubkind};
+    use crate::event::{Cause, EventKind};
     use crate::policy::EffectivePolicy;
     use crate::report::Sample;
     use crate::status::mode::Mode;
@@ -494,8 +495,9 @@ mod tests {
             expires_at: None,
             permit: None,
             openings_in_a_row: 6,
-            subkind: None,
             details: None,
+            legacy_kind: None,
+            subkind: None,
         };
         let changes: &[fn(&mut Event)] = &[
             |event| event.revision = 7,
@@ -518,7 +520,8 @@ mod tests {
             |event| event.expires_at = Some(ClusterTime::ZERO),
             |event| event.permit = Some(PermitId(0)),
             |event| event.openings_in_a_row = 7,
-            |event| event.subkind = Some(EventSubkind::ClusterUpgraded),
+            |event| event.kind = EventKind::ClusterUpgraded,
+            |event| (event.kind, event.legacy_kind) = (EventKind::ClusterUpgraded, Some(event.kind)),
             |event| event.details = Some(Box::default()),
             |event| event.details.get_or_insert_default().late = true,
         ];

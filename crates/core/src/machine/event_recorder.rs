@@ -6,7 +6,7 @@ use super::apply_counters::ApplyCounters;
 use super::digest::Digest;
 use crate::circuit::Circuit;
 use crate::event::event_log::EventLog;
-use crate::event::{Event, EventSubkind};
+use crate::event::{Event, EventKind};
 use crate::feature_level::FeatureLevel;
 use crate::limits::Limits;
 use crate::status::condition::Condition;
@@ -66,12 +66,12 @@ impl<'a> EventRecorder<'a> {
         }
         let (mut event, followers) = (self.next(event), circuit.incident_webhooks());
         if self.level.has_incidents()
-            && event.subkind != Some(EventSubkind::ModeChanged)
+            && event.kind != EventKind::ModeChanged
             && let Some(incident) = circuit.follow_incident(&event, failures, self.level)
         {
             event.details.get_or_insert_default().incident = Some(Box::new(incident));
         }
-        if event.subkind.is_some()
+        if event.kind.is_added()
             && self.level.records_conditions()
             && circuit.shedding().is_some()
             && event.condition().is_some()
@@ -138,6 +138,7 @@ impl<'a> EventRecorder<'a> {
     pub(super) fn record(&mut self, mut event: Event, circuit: Option<&mut Circuit>) {
         event.revision = self.log.revision() + 1;
         event.time = self.time;
+        event.set_legacy_kind(self.level);
         if let Some(circuit) = circuit {
             circuit.revision = event.revision;
         }

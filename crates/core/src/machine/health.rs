@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Machine;
 use crate::circuit::Circuit;
 use crate::event::incident::{BEFORE_INCIDENT_MS, Incident};
-use crate::event::{Event, EventSubkind};
+use crate::event::{Event, EventKind};
 use crate::report::Totals;
 use crate::selector::Selector;
 use crate::status::condition::Condition;
@@ -219,7 +219,7 @@ impl Machine {
         };
         let events = self.state.events.older.after(0).chain(self.state.events.iter());
         let current = events.filter(|event| {
-            event.subkind == Some(EventSubkind::ReporterSuspect)
+            event.kind == EventKind::ReporterSuspect
                 && event.name.as_ref() == Some(name)
                 && event.generation == circuit.generation
                 && event.expires_at.is_none_or(|end| now < end)

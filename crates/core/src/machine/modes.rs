@@ -8,9 +8,8 @@ use std::sync::Arc;
 use super::Machine;
 use crate::command::reply::{Answer, Reply};
 use crate::command::{Caller, SetMode};
-use crate::event::{Cause, Event, EventDetails, EventKind, EventSubkind, ModeChange};
+use crate::event::{Cause, Event, EventDetails, EventKind, ModeChange};
 use crate::status::mode::{Mode, ModeSetting};
-use crate::status::state::StateName;
 use crate::types::ids::CircuitId;
 use crate::types::time::ClusterTime;
 
@@ -101,11 +100,6 @@ impl Machine {
             // The end of a mode counts, too: the circuit had no reports while it was forced open.
             circuit.active_at = now;
             let shown = circuit.shown_state();
-            let kind = match shown.state {
-                StateName::Open => EventKind::CircuitOpened,
-                StateName::HalfOpen => EventKind::CircuitHalfOpened,
-                StateName::Closed => EventKind::CircuitClosed,
-            };
             let details = EventDetails {
                 mode: Some(ModeChange {
                     previous,
@@ -116,12 +110,11 @@ impl Machine {
                 ..details
             };
             let event = Event {
-                subkind: Some(EventSubkind::ModeChanged),
                 previous_state: Some(previous_state),
                 reason: reason.or(shown.reason),
                 expires_at: shown.expires_at,
                 details: details.boxed(),
-                ..circuit.event(kind, cause)
+                ..circuit.event(EventKind::ModeChanged, cause)
             };
             events.record_change(event, circuit, 0);
         });

@@ -7,9 +7,7 @@ use super::circuit_view::CircuitView;
 use crate::circuit::rules::reporters::WITHOUT_SESSION;
 use crate::circuit::{Circuit, MetRule, ReportEffect, RuleEffect, Rules, Transition};
 use crate::command::ReportItem;
-use crate::event::{
-    Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, RuleKind, ShadowStates,
-};
+use crate::event::{Cause, DecidingRule, Event, EventDetails, EventKind, RuleKind, ShadowStates};
 use crate::feature_level::FeatureLevel;
 use crate::policy::EffectivePolicy;
 use crate::report::{ClientErrors, Order, ReportDetails, Summary};
@@ -124,11 +122,10 @@ pub(super) fn record_outcomes(
     // The item had no event so far.
     if let Some(details) = details.filter(|details| says_more(details)) {
         let event = Event {
-            subkind: Some(EventSubkind::CallsReported),
             permit: item.permit,
             reason: item.reason.clone(),
             details: Some(details),
-            ..view.event(EventKind::Success, Cause::Request, &circuit.name, metadata)
+            ..view.event(EventKind::CallsReported, Cause::Request, &circuit.name, metadata)
         };
         events.record(event, Some(circuit));
     }
@@ -167,15 +164,14 @@ pub(super) fn record_decisions(
             shedding: Some(Box::new(change.shedding)),
             ..EventDetails::default()
         };
-        let cause = match change.subkind {
-            EventSubkind::SheddingEnded => Cause::Expiry,
+        let cause = match change.kind {
+            EventKind::SheddingEnded => Cause::Expiry,
             _ => Cause::Threshold,
         };
         let event = Event {
-            subkind: Some(change.subkind),
             reason: found.reason.clone(),
             details: details.boxed(),
-            ..circuit.event(EventKind::Configured, cause)
+            ..circuit.event(change.kind, cause)
         };
         events.record_change(event, circuit, failures);
     }
@@ -198,15 +194,15 @@ pub(super) fn record_decisions(
             suspect_clients: events.clients(&pause.met.reporters),
             ..rule_details(&pause.met)
         };
+        let kind = match shadow {
+            None => EventKind::ReporterSuspect,
+            Some(_) => EventKind::ShadowReporterSuspect,
+        };
         let event = Event {
-            subkind: Some(match shadow {
-                None => EventSubkind::ReporterSuspect,
-                Some(_) => EventSubkind::ShadowReporterSuspect,
-            }),
             expires_at: pause.ends_at,
             reason: reason.clone(),
             details: details.boxed(),
-            ..circuit.event(EventKind::Configured, Cause::Threshold)
+            ..circuit.event(kind, Cause::Threshold)
         };
         events.record(event, Some(circuit));
         circuit.on_pause_recorded(&pause.met.reporters, reason.as_ref());

@@ -2,7 +2,7 @@
 
 use brama_core::command::query::Totals;
 use brama_core::command::{PermitId, SetMode};
-use brama_core::event::{Cause, EventKind, EventSubkind, RuleKind};
+use brama_core::event::{Cause, EventKind, RuleKind};
 use brama_core::policy::{Expiry, Policy};
 use brama_core::status::mode::Mode;
 use brama_core::{Batch, Command, FeatureLevel, Machine};
@@ -197,12 +197,14 @@ fn transitions_that_clients_do_not_obey_are_counted_apart() {
     })));
     driver.outcomes("a", "FF");
     assert_eq!(transitions(&driver.machine), [("circuit_closed", "manual", 1)]);
-    let subkinds = driver.machine.apply_counters().subkinds();
-    let counted: Vec<_> = subkinds.filter(|(_, count)| *count > 0).collect();
+    let events = driver.machine.apply_counters().events();
+    let counted: Vec<_> = events
+        .filter(|(kind, count)| kind.is_added() && *count > 0)
+        .collect();
     let expected = [
-        EventSubkind::ClusterUpgraded,
-        EventSubkind::ModeChanged,
-        EventSubkind::ShadowOpened,
+        EventKind::ClusterUpgraded,
+        EventKind::ModeChanged,
+        EventKind::ShadowOpened,
     ];
-    assert_eq!(counted, expected.map(|subkind| (subkind, 1)));
+    assert_eq!(counted, expected.map(|kind| (kind, 1)));
 }

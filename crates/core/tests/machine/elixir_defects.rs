@@ -10,7 +10,7 @@ use brama_core::circuit::StateName;
 use brama_core::command::reply::{ItemReply, Refusal};
 use brama_core::command::{Register, ReportItem};
 use brama_core::event::event_log::KeptEvent;
-use brama_core::event::{EventKind, EventName};
+use brama_core::event::{EventKind, EventSelector};
 use brama_core::policy::{Expiry, ExpiryStrategy, GlobalOptions, Policy};
 use brama_core::{CircuitName, ClusterTime, Command, Summary};
 
@@ -408,7 +408,7 @@ fn defect_21_every_event_name_selects_its_events() {
     let mut driver = half_opened(lasting(60_000));
     driver.outcomes("a", "S");
     let selected = |text: &str| {
-        let name = EventName::parse(text).unwrap();
+        let name = EventSelector::parse(text).unwrap();
         let kinds = events(&driver).into_iter().filter(|event| name.selects(event));
         kinds.map(|event| event.kind.name()).collect::<Vec<_>>()
     };
@@ -459,7 +459,7 @@ fn defect_25_cleanup_events_name_only_removed_circuits() {
     driver.run(900);
     driver.outcomes("busy", "S");
     driver.run(200);
-    let cleanup = EventName::parse("cleanup").unwrap();
+    let cleanup = EventSelector::parse("cleanup").unwrap();
     let removed: Vec<_> = events(&driver)
         .iter()
         .filter(|event| cleanup.selects(event))

@@ -4,7 +4,7 @@ use brama_core::Command;
 use brama_core::command::bulk::{Bulk, BulkAction};
 use brama_core::command::query::{CircuitStatus, ListQuery};
 use brama_core::command::{Configure, SetMode};
-use brama_core::event::{Event, EventDetails, EventKind, EventSubkind};
+use brama_core::event::{Event, EventDetails, EventKind};
 use brama_core::limits::MAX_FIRE;
 use brama_core::policy::{Expiry, Policy};
 use brama_core::selector::Selector;
@@ -129,18 +129,18 @@ fn without_mode(event: &Event) -> Option<(EventKind, Event)> {
         event.previous_state = Some(shadow.previous_state);
         event.new_state = Some(shadow.new_state);
     }
-    event.kind = match event.subkind {
-        Some(EventSubkind::ModeChanged) => return None,
-        Some(EventSubkind::ShadowOpened) => EventKind::CircuitOpened,
-        Some(EventSubkind::ShadowHalfOpened) => EventKind::CircuitHalfOpened,
-        Some(EventSubkind::ShadowClosed) => EventKind::CircuitClosed,
-        Some(EventSubkind::ShadowReset) => EventKind::CircuitReset,
-        _ => event.kind,
+    event.kind = match event.kind {
+        EventKind::ModeChanged => return None,
+        EventKind::ShadowOpened => EventKind::CircuitOpened,
+        EventKind::ShadowHalfOpened => EventKind::CircuitHalfOpened,
+        EventKind::ShadowClosed => EventKind::CircuitClosed,
+        EventKind::ShadowReset => EventKind::CircuitReset,
+        _ => event.counts_as(),
     };
     event.details = event
         .details
         .filter(|details| **details != EventDetails::default());
-    (event.subkind, event.revision) = (None, 0);
+    (event.legacy_kind, event.revision) = (None, 0);
     Some((event.kind, event))
 }
 

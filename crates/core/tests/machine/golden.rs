@@ -85,7 +85,7 @@ scripts! {
     early_reports
     entries
     entries_of_profiles
-    event_names
+    event_names event_types
     events_are_bounded
     expiry
     expiry_changes

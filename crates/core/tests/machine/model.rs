@@ -14,7 +14,7 @@ mod reference_model;
 use std::collections::BTreeMap;
 
 use brama_core::FeatureLevel;
-use brama_core::event::{Event, EventKind, EventSubkind, RuleKind};
+use brama_core::event::{Event, EventKind, RuleKind};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
@@ -159,13 +159,7 @@ fn the_operations_reach_every_rule_and_every_kind_of_event() {
             EventKind::ALL
                 .map(|kind| kind.name().to_owned())
                 .into_iter()
-                .filter(|name| name != "circuit_opened"),
-        )
-        .chain(
-            EventSubkind::ALL
-                .map(|kind| kind.name().to_owned())
-                .into_iter()
-                .filter(|name| !NOT_IN_MODEL.contains(&&**name)),
+                .filter(|name| name != "circuit_opened" && !NOT_IN_MODEL.contains(&&**name)),
         )
         .chain(
             [

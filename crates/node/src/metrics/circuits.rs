@@ -194,8 +194,9 @@ fn applied(encoder: &mut Encoder<'_>, apply_counters: &ApplyCounters) -> fmt::Re
         "Those of the applied events whose types were added after the first release",
         ["type"],
         apply_counters
-            .subkinds()
-            .map(|(subkind, count)| ([subkind.name()], count)),
+            .events()
+            .filter(|(kind, _)| kind.is_added())
+            .map(|(kind, count)| ([kind.name()], count)),
     )?;
     let commands = apply_counters
         .commands()

@@ -75,7 +75,12 @@ async fn a_stopped_fleet_is_down_until_a_success() {
         events: vec!["condition_change".to_owned()],
         ..Default::default()
     };
+    let of_0_14 = v1::SubscribeRequest {
+        vocabulary: 5,
+        ..request.clone()
+    };
     let mut subscriber = Subscriber::new(cluster.events(0), request).await.unwrap();
+    let mut old_client = Subscriber::new(cluster.events(0), of_0_14).await.unwrap();
     let mut replicas: Vec<_> = (1..=6).map(Replica::new).collect();
     for replica in &mut replicas {
         replica.report(&cluster, 0, calls("success", 10)).await;
@@ -96,7 +101,18 @@ async fn a_stopped_fleet_is_down_until_a_success() {
         view["rejection"]["retry_after_ms"].as_u64() >= Some(1000),
         "{view}"
     );
-    assert_eq!(subscriber.event().await.unwrap().condition(), v1::Condition::Down);
+    let mut event = subscriber.event().await.unwrap();
+    assert_eq!(
+        (event.r#type(), event.subtype(), event.condition()),
+        (
+            v1::EventType::SheddingStarted,
+            "shedding_started",
+            v1::Condition::Down
+        )
+    );
+    // A client of 0.14.0 does not know that type, and would skip the event.
+    event.set_type(v1::EventType::Configured);
+    assert_eq!(old_client.event().await.unwrap(), event);
     let status = cluster.status(0, &name("a")).await;
     assert_eq!(
         (status.state(), status.condition()),

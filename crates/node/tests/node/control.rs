@@ -56,7 +56,7 @@ async fn all_clients_obey_a_mode_and_the_circuit_goes_on_underneath() {
     let cluster = TestCluster::three(&[]).await;
     let circuit = name("payments");
     cluster.register(0, &circuit, fragile(never())).await;
-    let mut of_first_release = subscribe(&cluster, 1, 0).await;
+    let mut without_vocabulary = subscribe(&cluster, 1, 0).await;
     let mut newest = subscribe(&cluster, 2, VOCABULARY).await;
 
     let shown = set_mode(&cluster, 1, forced_open(&circuit, None)).await;
@@ -100,22 +100,7 @@ async fn all_clients_obey_a_mode_and_the_circuit_goes_on_underneath() {
     );
     assert_eq!(events[2].shadow.unwrap().new_state(), v1::State::Open);
     assert_eq!(events[3].mode.unwrap().previous(), v1::Mode::ForcedOpen);
-    // Clients that do not know modes get transitions, and no transition for what they must ignore.
-    assert_eq!(
-        of_first_release
-            .take(5)
-            .await
-            .iter()
-            .map(shown)
-            .collect::<Vec<_>>(),
-        [
-            (E::CircuitOpened, v1::State::Open),
-            (E::Failure, v1::State::Open),
-            (E::Configured, v1::State::Open),
-            (E::CircuitClosed, v1::State::Closed),
-            (E::CircuitOpened, v1::State::Open),
-        ]
-    );
+    assert_eq!(without_vocabulary.take(5).await, events);
     cluster.stop().await;
 }
 
@@ -349,14 +334,12 @@ async fn watch(
     cluster: &TestCluster,
     i: usize,
     name: &v1::CircuitName,
-    vocabulary: u32,
 ) -> tonic::Streaming<v1::WatchResponse> {
     // The node has applied all earlier changes.
     cluster.revision(i).await;
     let request = v1::WatchRequest {
         names: vec![name.clone()],
         changes_only: true,
-        vocabulary,
         ..Default::default()
     };
     let mut stream = cluster.events(i).watch(request).await.unwrap().into_inner();
@@ -382,8 +365,7 @@ async fn a_profile_is_one_change_that_all_watchers_learn_of() {
     for name in [&stock, &other] {
         cluster.register(0, name, v1::Policy::default()).await;
     }
-    let mut older = watch(&cluster, 2, &stock, 3).await;
-    let mut newest = watch(&cluster, 1, &stock, VOCABULARY).await;
+    let mut newest = watch(&cluster, 1, &stock).await;
     let before = cluster.revision(0).await;
 
     let put = cluster
@@ -434,15 +416,12 @@ async fn a_profile_is_one_change_that_all_watchers_learn_of() {
     cluster.circuits(2).configure(of_all).await.unwrap();
     let event = watched_event(&mut newest).await;
     assert_eq!((event.r#type(), event.name), (v1::EventType::Configured, None));
-    // Subscribers without a `vocabulary` expect only events of the circuits that they named.
     cluster.open(0, &stock).await;
-    for stream in [&mut newest, &mut older] {
-        let event = watched_event(stream).await;
-        assert_eq!(
-            (event.r#type(), event.name),
-            (v1::EventType::CircuitOpened, Some(stock.clone()))
-        );
-    }
+    let event = watched_event(&mut newest).await;
+    assert_eq!(
+        (event.r#type(), event.name),
+        (v1::EventType::CircuitOpened, Some(stock.clone()))
+    );
 
     let listed = cluster
         .control(1)

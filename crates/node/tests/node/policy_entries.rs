@@ -169,8 +169,11 @@ async fn owners_apply_at_the_same_time_and_an_export_has_no_differences() {
     let diff = post(&cluster, 1, "diff", &request).await;
     assert_eq!(diff["differs"], false, "{diff}");
 
-    let has_entry =
-        |event: &Value| event["subtype"] == "entry_changed" && event["layer_change"]["owner"] == "b";
+    let has_entry = |event: &Value| {
+        event["type"] == "entry_changed"
+            && event["subtype"] == "entry_changed"
+            && event["layer_change"]["owner"] == "b"
+    };
     within("the audit has the entries", async {
         while !get(cluster.address(0), "/v1/audit").await.json()["events"]
             .as_array()

@@ -4,18 +4,17 @@
 use std::collections::BTreeMap;
 
 use crate::common::{Subscriber, TestCluster, micros, ms, name};
-use brama_proto::{VOCABULARY, v1};
+use brama_proto::v1;
 use v1::State::{Closed, Open};
 use v1::class_rule::Kind;
 use v1::{EventType, RuleKind};
 
 /// All events of a circuit so far.
-async fn events(cluster: &TestCluster, name: &v1::CircuitName, vocabulary: u32) -> Vec<v1::Event> {
+async fn events(cluster: &TestCluster, name: &v1::CircuitName) -> Vec<v1::Event> {
     let newest = cluster.revision(0).await;
     let request = v1::SubscribeRequest {
         names: vec![name.clone()],
         from: Some(v1::subscribe_request::From::Oldest(true)),
-        vocabulary,
         ..Default::default()
     };
     let mut subscriber = Subscriber::new(cluster.events(0), request).await.unwrap();
@@ -95,7 +94,7 @@ async fn a_circuit_opens_at_a_failure_rate_and_its_event_has_the_figures() {
     };
     assert_eq!(report(&cluster, 2, Some(2), regular).await.state(), Open);
 
-    let events = events(&cluster, &name, VOCABULARY).await;
+    let events = events(&cluster, &name).await;
     let opened = events.last().unwrap();
     assert_eq!(
         (opened.r#type(), opened.cause()),
@@ -132,7 +131,7 @@ async fn slow_calls_and_error_classes_have_rules_of_their_own() {
     assert_eq!(report(&cluster, 1, None, item(&slow, &calls)).await.state(), Open);
     let status = cluster.status(2, &slow).await;
     assert_eq!((status.slow_calls, status.totals.unwrap().successes), (3, 2));
-    let opened = events(&cluster, &slow, VOCABULARY).await.pop().unwrap();
+    let opened = events(&cluster, &slow).await.pop().unwrap();
     assert_eq!(opened.rule.unwrap().kind(), RuleKind::SlowCallRate);
 
     let classes = name("classes");
@@ -164,20 +163,17 @@ async fn slow_calls_and_error_classes_have_rules_of_their_own() {
     }
     let status = cluster.status(2, &classes).await;
     assert_eq!(status.last_classes, [("timeout".to_owned(), 1)].into());
-    // A client that does not know a type gets one of the first release.
-    for (vocabulary, ignored) in [(VOCABULARY, EventType::CallsReported), (2, EventType::Success)] {
-        let events = events(&cluster, &classes, vocabulary).await;
-        let expected = [
-            EventType::Registration,
-            ignored,
-            EventType::Failure,
-            ignored,
-            EventType::Failure,
-            EventType::CircuitOpened,
-        ];
-        assert_eq!(types(&events), expected);
-        assert_eq!(events[1].count, 0);
-    }
+    let events = events(&cluster, &classes).await;
+    let expected = [
+        EventType::Registration,
+        EventType::CallsReported,
+        EventType::Failure,
+        EventType::CallsReported,
+        EventType::Failure,
+        EventType::CircuitOpened,
+    ];
+    assert_eq!(types(&events), expected);
+    assert_eq!(events[1].count, 0);
     cluster.stop().await;
 }
 
@@ -196,7 +192,7 @@ async fn one_client_does_not_open_a_circuit_that_needs_two_reporters() {
     assert_eq!(cluster.status(1, &name).await.reporters, 1);
     assert_eq!(report(&cluster, 2, Some(8), failures(1)).await.state(), Open);
 
-    let events = events(&cluster, &name, VOCABULARY).await;
+    let events = events(&cluster, &name).await;
     let suspect = events
         .iter()
         .find(|event| event.r#type() == EventType::ReporterSuspect);
@@ -335,7 +331,7 @@ async fn events_say_who_changed_a_circuit() {
         origin: origin.clone(),
     };
     circuits.unregister(unregister).await.unwrap();
-    let events = events(&cluster, &name, VOCABULARY).await;
+    let events = events(&cluster, &name).await;
     let expected = [
         EventType::Registration,
         EventType::Configured,
@@ -351,18 +347,18 @@ async fn events_say_who_changed_a_circuit() {
     cluster.stop().await;
 }
 
-/// Programs register their circuits at each start, also with stubs that lack newer options.
+/// Clients of 0.14.0 send the `vocabulary` 5, and other programs none.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_registration_of_an_older_client_keeps_the_options_that_it_does_not_know() {
+async fn a_registration_replaces_all_options_whatever_its_vocabulary() {
     let cluster = TestCluster::start().await;
-    let name = name("older");
     let policy = v1::Policy {
         max_attempts: Some(9),
         min_reporters: Some(2),
         ..Default::default()
     };
-    cluster.register(0, &name, policy).await;
-    for (vocabulary, kept) in [(0, 2), (2, 2), (VOCABULARY, 1)] {
+    for vocabulary in [0, 5] {
+        let name = crate::common::name(&format!("client-{vocabulary}"));
+        cluster.register(0, &name, policy.clone()).await;
         let request = v1::RegisterRequest {
             name: Some(name.clone()),
             policy: Some(crate::common::fragile(ms(1000))),
@@ -374,7 +370,7 @@ async fn a_registration_of_an_older_client_keeps_the_options_that_it_does_not_kn
         let policy = answer.circuit.unwrap().policy.unwrap();
         assert_eq!(
             (policy.max_attempts, policy.min_reporters),
-            (1, kept),
+            (1, 1),
             "{vocabulary}"
         );
     }

@@ -1,4 +1,4 @@
-//! Converts events, and reads what they say beyond the fields of the first release.
+//! Converts events and their details to and from the messages of the protocol.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use brama_core::Name;
 use brama_core::circuit::StateName;
 use brama_core::command::{Caller, ClientName};
 use brama_core::event::{
-    Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, ModeChange, RuleKind, ShadowStates,
+    Cause, DecidingRule, Event, EventDetails, EventKind, ModeChange, RuleKind, ShadowStates,
 };
 use brama_core::report::{Order, ReportDetails};
 use brama_core::status::condition::Condition;
@@ -19,69 +19,35 @@ use super::{
 };
 use crate::v1;
 
-/// The lowest `vocabulary` that contains the type and the cause of this event.
-pub fn vocabulary_of(event: &Event) -> u32 {
-    let typed = event.subkind.filter(|subkind| type_of(*subkind).is_some());
-    typed.map_or(0, |subkind| subkind.level().number())
+/// Whether the protocol of 0.14.0 has no type for this kind. Such an event also has its name in
+/// `subtype`, which is where clients of that release look for it.
+pub fn has_subtype(kind: EventKind) -> bool {
+    kind >= EventKind::SheddingStarted
 }
 
-/// Converts an event for clients that do not know its type. They get a type of the first release.
-pub fn event_of_first_types(event: &Event) -> v1::Event {
-    v1::Event {
-        r#type: v1::EventType::from(event.kind).into(),
-        ..event.into()
-    }
-}
-
-/// The types of the first of [`EventSubkind::ALL`]. [`v1::EventType`] is released and can get no
-/// further variant, so the others are sent as a `subtype`.
-const SUBKIND_TYPES: [v1::EventType; 14] = [
-    v1::EventType::ClusterUpgraded,
-    v1::EventType::ExpiryChanged,
-    v1::EventType::ReporterSuspect,
-    v1::EventType::CallsReported,
-    v1::EventType::ModeChanged,
-    v1::EventType::ProfileChanged,
-    v1::EventType::ShadowOpened,
-    v1::EventType::ShadowHalfOpened,
-    v1::EventType::ShadowClosed,
-    v1::EventType::ShadowReset,
-    v1::EventType::ShadowReporterSuspect,
-    v1::EventType::TokenCreated,
-    v1::EventType::TokenRevoked,
-    v1::EventType::ClusterChanged,
-];
-
-fn type_of(subkind: EventSubkind) -> Option<v1::EventType> {
-    SUBKIND_TYPES.get(subkind as usize).copied()
-}
-
-fn event_type(event: &Event) -> v1::EventType {
-    event.subkind.and_then(type_of).unwrap_or(event.kind.into())
-}
-
-/// The kind and subkind of an event that a node sent. `None`: its type is missing or unknown.
-pub fn event_kind(message: &v1::Event) -> Option<(EventKind, Option<EventSubkind>)> {
-    let sent = message.r#type();
-    let is_sent = |subkind: &EventSubkind| match type_of(*subkind) {
-        Some(own) => own == sent,
-        None => message.subtype.as_deref() == Some(subkind.name()),
-    };
-    if let Some(subkind) = EventSubkind::ALL.into_iter().find(is_sent) {
-        return Some((subkind.kind(state_named(message.new_state)), Some(subkind)));
-    }
-    let mut kinds = EventKind::ALL.into_iter();
-    Some((kinds.find(|kind| sent == (*kind).into())?, None))
+/// The kind of an event that a node sent. `None`: its type is missing or unknown.
+pub fn event_kind(message: &v1::Event) -> Option<EventKind> {
+    let is_named = |kind: &EventKind| has_subtype(*kind) && kind.name() == message.subtype();
+    let by_subtype = message
+        .subtype
+        .as_ref()
+        .and_then(|_| EventKind::ALL.into_iter().find(is_named));
+    let position = usize::try_from(message.r#type).ok()?.checked_sub(1)?;
+    by_subtype.or(EventKind::ALL.get(position).copied())
 }
 
 impl From<&Event> for v1::Event {
     fn from(event: &Event) -> Self {
         let state = |state: Option<StateName>| state.map_or(v1::State::Unspecified, Into::into).into();
+        let subtype = has_subtype(event.kind).then(|| event.kind.name().to_owned());
+        // Nodes of 0.14.0 send the same event, so one from below level 15 keeps their type.
+        let kind = (event.legacy_kind.filter(|_| subtype.is_some())).unwrap_or(event.kind);
         let mut message = Self {
             revision: event.revision,
             time: Some(timestamp(event.time)),
             name: event.name.as_ref().map(Into::into),
-            r#type: event_type(event).into(),
+            // `EventType` has the order of `EventKind`, after its unspecified value.
+            r#type: kind as i32 + 1,
             previous_state: state(event.previous_state),
             new_state: state(event.new_state),
             failure_count: event.failure_count,
@@ -96,8 +62,7 @@ impl From<&Event> for v1::Event {
                 .map(|permit| permit.0.to_be_bytes().to_vec())
                 .unwrap_or_default(),
             openings_in_a_row: event.openings_in_a_row,
-            subtype: (event.subkind.filter(|subkind| type_of(*subkind).is_none()))
-                .map(|subkind| subkind.name().to_owned()),
+            subtype,
             condition: (event.condition()).map(|condition| v1::Condition::from(condition).into()),
             ..Self::default()
         };
@@ -257,7 +222,7 @@ pub fn event_details(message: &v1::Event) -> Option<Box<EventDetails>> {
 fn stored_condition(message: &v1::Event) -> Option<Condition> {
     let condition = super::condition_named(message.condition?)?;
     let has_shedding = matches!(condition, Condition::Down | Condition::Limited);
-    let is_update = message.subtype.as_deref() == Some(EventSubkind::ConditionUpdated.name());
+    let is_update = message.subtype.as_deref() == Some(EventKind::ConditionUpdated.name());
     (is_update || (has_shedding && message.new_state() == v1::State::Closed)).then_some(condition)
 }
 
@@ -335,25 +300,6 @@ impl From<RuleKind> for v1::RuleKind {
     }
 }
 
-impl From<EventKind> for v1::EventType {
-    fn from(kind: EventKind) -> Self {
-        match kind {
-            EventKind::Registration => Self::Registration,
-            EventKind::ConnectionUnregistered => Self::ConnectionUnregistered,
-            EventKind::ConnectionRemoved => Self::ConnectionRemoved,
-            EventKind::Configured => Self::Configured,
-            EventKind::Success => Self::Success,
-            EventKind::Failure => Self::Failure,
-            EventKind::CircuitOpened => Self::CircuitOpened,
-            EventKind::CircuitHalfOpened => Self::CircuitHalfOpened,
-            EventKind::CircuitClosed => Self::CircuitClosed,
-            EventKind::CircuitReset => Self::CircuitReset,
-            EventKind::ProbeGranted => Self::ProbeGranted,
-            EventKind::ProbeExpired => Self::ProbeExpired,
-        }
-    }
-}
-
 impl From<Cause> for v1::Cause {
     fn from(cause: Cause) -> Self {
         match cause {
@@ -371,26 +317,39 @@ impl From<Cause> for v1::Cause {
 mod tests {
     use super::*;
 
+    fn type_name(message: &v1::Event) -> String {
+        let name = message.r#type().as_str_name();
+        name.trim_start_matches("EVENT_TYPE_").to_lowercase()
+    }
+
     #[test]
-    fn every_kind_has_the_type_of_its_name_and_is_in_the_vocabulary() {
-        let kinds = EventKind::ALL.map(|kind| (kind, None));
-        let subkinds = EventSubkind::ALL.map(|subkind| (subkind.kind(None), Some(subkind)));
-        for (kind, subkind) in kinds.into_iter().chain(subkinds) {
-            let event = Event {
+    fn every_kind_has_the_type_of_its_name() {
+        for (position, kind) in EventKind::ALL.into_iter().enumerate() {
+            let message = v1::Event::from(&Event {
                 kind,
-                subkind,
                 ..Event::default()
+            });
+            assert_eq!(type_name(&message), kind.name());
+            // The protocol of 0.14.0 has 26 types.
+            assert_eq!(message.subtype.as_deref(), (position >= 26).then(|| kind.name()));
+            assert_eq!(event_kind(&message), Some(kind));
+        }
+    }
+
+    #[test]
+    fn an_event_from_below_level_15_has_the_type_that_older_nodes_send() {
+        for kind in EventKind::ALL.into_iter().filter(|kind| kind.is_added()) {
+            let message = v1::Event::from(&Event {
+                kind,
+                legacy_kind: Some(EventKind::Configured),
+                ..Event::default()
+            });
+            let expected = match has_subtype(kind) {
+                true => ("configured", Some(kind.name())),
+                false => (kind.name(), None),
             };
-            let (message, name) = (v1::Event::from(&event), event.type_name().to_uppercase());
-            match &message.subtype {
-                Some(subtype) => assert_eq!(
-                    (subtype.to_uppercase(), message.r#type()),
-                    (name.clone(), kind.into())
-                ),
-                None => assert_eq!(message.r#type().as_str_name(), format!("EVENT_TYPE_{name}")),
-            }
-            assert_eq!(event_kind(&message), Some((kind, subkind)));
-            assert!(vocabulary_of(&event) <= crate::VOCABULARY, "{name}");
+            assert_eq!((&*type_name(&message), message.subtype.as_deref()), expected);
+            assert_eq!(event_kind(&message), Some(kind));
         }
     }
 }

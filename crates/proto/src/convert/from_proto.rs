@@ -13,9 +13,6 @@ use brama_core::{CircuitName, Metadata, Refusal};
 use super::{expiry, global_options, policy};
 use crate::v1;
 
-/// From this `vocabulary` on, clients know the [`AddedOption`]s.
-const ADDED_OPTIONS: u32 = 3;
-
 /// Puts a path before the field that a refusal names. For `map_err`.
 pub fn within(path: &str) -> impl Fn(Refusal) -> Refusal + '_ {
     move |refusal| refusal.within(path)
@@ -104,7 +101,7 @@ pub fn register(message: v1::RegisterRequest) -> Result<Command, Refusal> {
         policy: policy(message.policy)?,
         metadata: metadata(message.metadata)?,
         if_exists,
-        knows_added_options: message.vocabulary >= ADDED_OPTIONS,
+        knows_added_options: true,
         is_restricted: false,
         registrant: Default::default(),
         caller: caller(message.actor, message.origin),

@@ -1150,8 +1150,7 @@ pub struct RegisterRequest {
     >,
     #[prost(enumeration = "IfExists", tag = "4")]
     pub if_exists: i32,
-    /// What the client knows, as in SubscribeRequest. Below 3, IF_EXISTS_UPDATE leaves the options of
-    /// Policy from `window` on as they are, unless the request sets them.
+    /// Ignored. Only nodes of 0.14.0 read it: see SubscribeRequest.
     #[prost(uint32, tag = "5")]
     pub vocabulary: u32,
     /// Who sends the request, for its event: a person or a program, e.g. "alice". Cut to 255 bytes.
@@ -1906,10 +1905,9 @@ pub enum IfExists {
     Unspecified = 0,
     /// Keep the existing circuit.
     Keep = 1,
-    /// Replace the policy and the metadata of the existing circuit. Keep its state, and the options
-    /// that the client does not know: see `vocabulary`. A caller without the role `operate` also keeps
-    /// the options that Configure has set, and does not shorten a manual opening. The options of a
-    /// file always stay.
+    /// Replace the policy and the metadata of the existing circuit. Keep its state. A caller without
+    /// the role `operate` also keeps the options that Configure has set, and does not shorten a manual
+    /// opening. The options of a file always stay.
     Update = 2,
 }
 impl IfExists {
@@ -3504,41 +3502,11 @@ pub struct Event {
     /// feature level 7 on.
     #[prost(message, optional, boxed, tag = "35")]
     pub incident: ::core::option::Option<::prost::alloc::boxed::Box<Incident>>,
-    /// The name of an event that EventType does not have. Its `type` is configured. Filters and
-    /// `events` of a request use this name.
-    ///
-    /// * shedding_started: an adaptive circuit has begun to admit only a share of the calls.
-    /// * shedding_changed: it has stopped the fleet again, or has found another cause.
-    /// * shedding_ended: it has admitted all calls for some seconds, or nobody has called it.
-    ///   From feature level 10 on, an outage also needs a success.
-    ///
-    /// With a mode, these have `shadow`, and clients do not obey them.
-    ///
-    /// * entry_changed: a file's entry has changed for a circuit that is not registered. The event has
-    ///   no states: see `layer_change`.
-    ///
-    /// From feature level 11 on:
-    ///
-    /// * condition_updated: the condition has changed, and no other event says so. See `condition`.
-    /// * suspension_started: suspensions reject most calls. See `incident`.
-    /// * suspension_ended: that incident has ended.
-    ///
-    /// From feature level 12 on:
-    ///
-    /// * wrong_requests_started: a circuit gets only wrong requests. See `incident`.
-    /// * wrong_requests_ended: that incident has ended.
-    /// * unanswered_started: no call has got an answer for a minute. See `incident`.
-    /// * unanswered_ended: that incident has ended.
-    /// * settings_forgotten: the kept settings of a removed circuit are gone, by Unregister or for
-    ///   lack of room. The event has no states.
-    ///
-    /// From feature level 13 on:
-    ///
-    /// * settings_changed: Configure has changed the kept settings of a removed circuit. The event
-    ///   has no states.
+    /// The name of the type, for the types from EVENT_TYPE_SHEDDING_STARTED on. If the cluster has
+    /// recorded such an event below feature level 15, its `type` is configured instead.
     #[prost(string, optional, tag = "36")]
     pub subtype: ::core::option::Option<::prost::alloc::string::String>,
-    /// The shedding after such an event.
+    /// shedding_started, shedding_changed and shedding_ended: the shedding after the event.
     #[prost(message, optional, boxed, tag = "37")]
     pub shedding: ::core::option::Option<::prost::alloc::boxed::Box<Shedding>>,
     /// configured, profile_changed and entry_changed: what has changed in one layer.
@@ -3598,8 +3566,9 @@ pub struct SubscribeRequest {
     /// Only events of circuits with these scopes. "" means circuits without a scope. Empty: all.
     #[prost(string, repeated, tag = "2")]
     pub scopes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Only events with these names: those in the comments of EventType, a subtype, or
-    /// condition_change, state_change, expiry, cleanup, connection_registered. Empty: all.
+    /// Only events with these names: those in the comments of EventType, or condition_change,
+    /// state_change, expiry, cleanup, connection_registered. Empty: all. `success` also selects
+    /// calls_reported, and the name of a transition also selects a mode_changed with its new state.
     #[prost(string, repeated, tag = "3")]
     pub events: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Only events for which this CEL expression is true, for example
@@ -3608,12 +3577,9 @@ pub struct SubscribeRequest {
     /// At most 1 KiB. Expressions that would take too long are refused.
     #[prost(string, tag = "4")]
     pub filter: ::prost::alloc::string::String,
-    /// The types and causes of events that the client knows. 0: those of the first release, up to
-    /// EVENT_TYPE_PROBE_EXPIRED and CAUSE_CLEANUP. 2: up to EVENT_TYPE_EXPIRY_CHANGED. 3: up to
-    /// EVENT_TYPE_CALLS_REPORTED. 4: up to EVENT_TYPE_SHADOW_REPORTER_SUSPECT. 5: up to
-    /// EVENT_TYPE_CLUSTER_CHANGED. The client gets newer
-    /// types as `configured`, and newer causes as `request`. But calls_reported becomes `success` with
-    /// the count 0, and mode_changed the transition to its new state.
+    /// Only for compatibility with release 0.14.0. With a value from 1 to 5, which its clients send,
+    /// all events with a `subtype` have the type configured. Leave it out, or send 6 over gRPC while
+    /// the cluster has nodes of that release.
     #[prost(uint32, tag = "7")]
     pub vocabulary: u32,
     /// Only events of circuits that match. The state before or after the event must match.
@@ -3668,9 +3634,9 @@ pub struct Progress {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchRequest {
-    /// Only these circuits, including those that do not exist yet. Empty: all. From vocabulary 4 on,
-    /// the stream also has the events that may change the policies of all circuits: profile_changed,
-    /// and configured without a name.
+    /// Only these circuits, including those that do not exist yet. Empty: all. The stream also has
+    /// the events that may change the policies of all circuits: profile_changed, and configured
+    /// without a name.
     #[prost(message, repeated, tag = "1")]
     pub names: ::prost::alloc::vec::Vec<CircuitName>,
     /// End the stream after the snapshot. Subscribe can continue from its cursor.
@@ -3734,8 +3700,8 @@ pub struct WatchSynced {
     #[prost(string, tag = "4")]
     pub cluster_id: ::prost::alloc::string::String,
 }
-/// What happened. The comments are the names in filters and on the command line. Programs match on
-/// all values, so newer events have a `subtype` instead.
+/// What happened. The comments are the names in filters and on the command line. Later releases can
+/// add values, so skip the events whose type you do not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum EventType {
@@ -3764,14 +3730,11 @@ pub enum EventType {
     ProbeGranted = 11,
     /// probe_expired
     ProbeExpired = 12,
-    /// These types are part of vocabulary 2.
-    ///
     /// cluster_upgraded: the feature level was raised, to `count`
     ClusterUpgraded = 13,
     /// expiry_changed: after a change of its policy or a longer retry_after_ms, an open circuit
     /// half-opens at `expires_at` (absent: never).
     ExpiryChanged = 14,
-    /// These types are part of vocabulary 3.
     /// reporter_suspect: `rule` holds for single clients. Other clients succeed, or the failures come
     /// from fewer sessions than min_reporters. The clients with the sessions in `suspects` stop
     /// calling until `expires_at`. Each further pause has an event, too.
@@ -3779,7 +3742,6 @@ pub enum EventType {
     /// calls_reported: a report item without successes and failures, but with slow, ignored or
     /// rejected calls, results of slow calls, or a sample.
     CallsReported = 16,
-    /// These types are part of vocabulary 4.
     /// mode_changed: see `mode`. `new_state` is what clients obey. The generation stays.
     ModeChanged = 17,
     /// profile_changed: `profile` was created, changed or removed. The policy of every circuit may
@@ -3797,8 +3759,7 @@ pub enum EventType {
     ShadowReset = 22,
     /// shadow_reporter_suspect: without the mode, this would be reporter_suspect.
     ShadowReporterSuspect = 23,
-    /// These types are part of vocabulary 5. Callers whose rights are limited to scopes do not get
-    /// them.
+    /// Callers whose rights are limited to scopes do not get the next three types.
     ///
     /// token_created: see `token`
     TokenCreated = 24,
@@ -3806,6 +3767,37 @@ pub enum EventType {
     TokenRevoked = 25,
     /// cluster_changed: an administrator changes members, leadership or limits. See `reason`.
     ClusterChanged = 26,
+    /// shedding_started: an adaptive circuit has begun to admit only a share of the calls. With a
+    /// mode, the events of a shedding have `shadow`, and clients do not obey them.
+    SheddingStarted = 27,
+    /// shedding_changed: it has stopped the fleet again, or has found another cause.
+    SheddingChanged = 28,
+    /// shedding_ended: it has admitted all calls for some seconds, or nobody has called it. An outage
+    /// ends only after a success.
+    SheddingEnded = 29,
+    /// entry_changed: a file's entry has changed for a circuit that is not registered. The event has
+    /// no states: see `layer_change`.
+    EntryChanged = 30,
+    /// condition_updated: the `condition` has changed, and no other event says so.
+    ConditionUpdated = 31,
+    /// suspension_started: suspensions reject most calls. See `incident`.
+    SuspensionStarted = 32,
+    /// suspension_ended: that incident has ended
+    SuspensionEnded = 33,
+    /// wrong_requests_started: a circuit gets only client errors. See `incident`.
+    WrongRequestsStarted = 34,
+    /// wrong_requests_ended: that incident has ended
+    WrongRequestsEnded = 35,
+    /// settings_forgotten: the kept settings of a removed circuit are gone, by Unregister or because
+    /// their table is full. The event has no states.
+    SettingsForgotten = 36,
+    /// settings_changed: Configure has changed the kept settings of a removed circuit. The event has
+    /// no states.
+    SettingsChanged = 37,
+    /// unanswered_started: no call has got an answer for a minute. See `incident`.
+    UnansweredStarted = 38,
+    /// unanswered_ended: that incident has ended
+    UnansweredEnded = 39,
 }
 impl EventType {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -3841,6 +3833,19 @@ impl EventType {
             Self::TokenCreated => "EVENT_TYPE_TOKEN_CREATED",
             Self::TokenRevoked => "EVENT_TYPE_TOKEN_REVOKED",
             Self::ClusterChanged => "EVENT_TYPE_CLUSTER_CHANGED",
+            Self::SheddingStarted => "EVENT_TYPE_SHEDDING_STARTED",
+            Self::SheddingChanged => "EVENT_TYPE_SHEDDING_CHANGED",
+            Self::SheddingEnded => "EVENT_TYPE_SHEDDING_ENDED",
+            Self::EntryChanged => "EVENT_TYPE_ENTRY_CHANGED",
+            Self::ConditionUpdated => "EVENT_TYPE_CONDITION_UPDATED",
+            Self::SuspensionStarted => "EVENT_TYPE_SUSPENSION_STARTED",
+            Self::SuspensionEnded => "EVENT_TYPE_SUSPENSION_ENDED",
+            Self::WrongRequestsStarted => "EVENT_TYPE_WRONG_REQUESTS_STARTED",
+            Self::WrongRequestsEnded => "EVENT_TYPE_WRONG_REQUESTS_ENDED",
+            Self::SettingsForgotten => "EVENT_TYPE_SETTINGS_FORGOTTEN",
+            Self::SettingsChanged => "EVENT_TYPE_SETTINGS_CHANGED",
+            Self::UnansweredStarted => "EVENT_TYPE_UNANSWERED_STARTED",
+            Self::UnansweredEnded => "EVENT_TYPE_UNANSWERED_ENDED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -3873,6 +3878,19 @@ impl EventType {
             "EVENT_TYPE_TOKEN_CREATED" => Some(Self::TokenCreated),
             "EVENT_TYPE_TOKEN_REVOKED" => Some(Self::TokenRevoked),
             "EVENT_TYPE_CLUSTER_CHANGED" => Some(Self::ClusterChanged),
+            "EVENT_TYPE_SHEDDING_STARTED" => Some(Self::SheddingStarted),
+            "EVENT_TYPE_SHEDDING_CHANGED" => Some(Self::SheddingChanged),
+            "EVENT_TYPE_SHEDDING_ENDED" => Some(Self::SheddingEnded),
+            "EVENT_TYPE_ENTRY_CHANGED" => Some(Self::EntryChanged),
+            "EVENT_TYPE_CONDITION_UPDATED" => Some(Self::ConditionUpdated),
+            "EVENT_TYPE_SUSPENSION_STARTED" => Some(Self::SuspensionStarted),
+            "EVENT_TYPE_SUSPENSION_ENDED" => Some(Self::SuspensionEnded),
+            "EVENT_TYPE_WRONG_REQUESTS_STARTED" => Some(Self::WrongRequestsStarted),
+            "EVENT_TYPE_WRONG_REQUESTS_ENDED" => Some(Self::WrongRequestsEnded),
+            "EVENT_TYPE_SETTINGS_FORGOTTEN" => Some(Self::SettingsForgotten),
+            "EVENT_TYPE_SETTINGS_CHANGED" => Some(Self::SettingsChanged),
+            "EVENT_TYPE_UNANSWERED_STARTED" => Some(Self::UnansweredStarted),
+            "EVENT_TYPE_UNANSWERED_ENDED" => Some(Self::UnansweredEnded),
             _ => None,
         }
     }

@@ -50,7 +50,7 @@ impl<'a> BulkEvents<'a> {
             let is_caused = match seen.event.cause() {
                 Cause::Manual => true,
                 Cause::Request => {
-                    seen.event.r#type() == EventType::Configured
+                    super::checked_type(&seen.event) == EventType::Configured
                         && !super::policies::moves_only_layers(&seen.event)
                 }
                 _ => false,

@@ -59,7 +59,7 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
             continue;
         };
         let has_rules = || evidence.circuits.has_rules(circuit);
-        match event.r#type() {
+        match super::checked_type(event) {
             EventType::Success | EventType::Failure | EventType::CallsReported => {
                 let Some((batch, item)) = named_item(event) else {
                     findings.broken("G9", format!("{} has no batch in its metadata", show(event)));
@@ -112,21 +112,9 @@ pub(super) fn check(evidence: &Evidence) -> Findings {
             }),
             // See `registrations` and `policies`.
             EventType::Registration | EventType::Configured => {}
-            // `underneath` replaces the types of transitions under a mode, if the circuit has one.
-            EventType::ConnectionRemoved
-            | EventType::ClusterUpgraded
-            | EventType::ClusterChanged
-            | EventType::TokenCreated
-            | EventType::TokenRevoked
-            | EventType::ProfileChanged
-            | EventType::ShadowOpened
-            | EventType::ShadowHalfOpened
-            | EventType::ShadowClosed
-            | EventType::ShadowReset
-            | EventType::ShadowReporterSuspect
-            | EventType::Unspecified => {
-                findings.broken("G9", format!("{}: no client can cause it", show(event)));
-            }
+            // This includes the transitions under a mode: `underneath` has replaced their types, if
+            // the circuit has one.
+            _ => findings.broken("G9", format!("{}: no client can cause it", show(event))),
         }
     }
 

@@ -370,7 +370,7 @@ fn configured_events(evidence: &Evidence, bulk: &BulkEvents<'_>) -> BTreeMap<Tar
     for seen in evidence.events.values() {
         let event = &*seen.event;
         let is_update = label(event).and_then(|label| labels.get(label)) == Some(&event.revision);
-        if event.r#type() == EventType::Configured
+        if super::checked_type(event) == EventType::Configured
             && !is_update
             && !updates_condition(event)
             && !moves_only_layers(event)
@@ -396,8 +396,10 @@ pub(super) fn new_labels(evidence: &Evidence) -> HashMap<&str, u64> {
     let mut labels = HashMap::new();
     for seen in evidence.events.values() {
         let event = &*seen.event;
-        if matches!(event.r#type(), EventType::Registration | EventType::Configured)
-            && let Some(label) = label(event)
+        if matches!(
+            super::checked_type(event),
+            EventType::Registration | EventType::Configured
+        ) && let Some(label) = label(event)
         {
             labels.entry(label).or_insert(event.revision);
         }

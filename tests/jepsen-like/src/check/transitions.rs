@@ -5,7 +5,7 @@ use brama_proto::v1::{Cause, Condition, Event, EventType, State};
 
 use super::levels::{FeatureLevel, Levels};
 use super::policies::{Policies, PolicyPart};
-use super::{Evidence, show, updates_condition};
+use super::{Evidence, checked_type, show, updates_condition};
 use crate::circuits::CircuitIndex;
 use crate::controls::Mode;
 use crate::findings::Findings;
@@ -43,7 +43,12 @@ impl Ramp {
             .range(self.revision..revision)
             .map(|(_, seen)| &seen.event);
         since
-            .filter(|event| matches!(event.r#type(), EventType::Configured | EventType::ProfileChanged))
+            .filter(|event| {
+                matches!(
+                    checked_type(event),
+                    EventType::Configured | EventType::ProfileChanged
+                )
+            })
             .filter_map(|event| policies.at(circuit, event.revision + 1, PolicyPart::Ramp))
             .flatten()
             .map(|rules| self.began_at + rules.ramp_ms * 1000)
@@ -130,7 +135,7 @@ fn problem(
     event: &Event,
     changed_ends: impl Fn(&Ramp) -> Vec<Micros>,
 ) -> Option<String> {
-    let kind = event.r#type();
+    let kind = checked_type(event);
     let (from, to) = (event.previous_state(), event.new_state());
     let is_gone = before.is_none_or(|before| before.state == State::Unspecified);
     if is_gone != (kind == EventType::Registration) {
@@ -289,7 +294,7 @@ mod tests {
     fn a_condition_is_limited_only_by_a_ramp() {
         let found = |condition: Condition, new_state: State| {
             let updated = Event {
-                r#type: EventType::Configured.into(),
+                r#type: EventType::ConditionUpdated.into(),
                 subtype: Some("condition_updated".into()),
                 cause: Cause::Request.into(),
                 condition: Some(condition.into()),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use brama_core::circuit::StateName;
 use brama_core::command::bulk::BulkAction;
-use brama_core::event::{Cause, Event, EventKind, EventSubkind};
+use brama_core::event::{Cause, Event, EventKind};
 use brama_core::status::mode::Mode;
 
 use super::{Period, Requested, by_reason};
@@ -179,9 +179,7 @@ pub(super) struct Profile(Vec<(u64, Option<u64>)>);
 impl Profile {
     /// Finds the event of each change. Each has exactly one.
     pub(super) fn of(history: &History, nodes: &Nodes, broken: &mut Vec<Broken>) -> Self {
-        let is_change = |event: &Event| {
-            event.kind == EventKind::Configured && event.subkind == Some(EventSubkind::ProfileChanged)
-        };
+        let is_change = |event: &Event| event.kind == EventKind::ProfileChanged;
         let events = nodes.events().iter().filter(|(_, seen)| is_change(&seen.event));
         let revisions: Vec<u64> = events.map(|(revision, _)| *revision).collect();
         let changes = &history.profile;
@@ -280,12 +278,11 @@ mod tests {
             ends_at: ends_at_ms.map(ms),
         };
         Event {
-            subkind: Some(EventSubkind::ModeChanged),
             details: Some(Box::new(EventDetails {
                 mode: Some(change),
                 ..EventDetails::default()
             })),
-            ..event(EventKind::CircuitClosed, cause, reason)
+            ..event(EventKind::ModeChanged, cause, reason)
         }
     }
 
@@ -351,8 +348,7 @@ mod tests {
             new_state: StateName::Open,
         };
         let shadow = Event {
-            kind: EventKind::Configured,
-            subkind: Some(EventSubkind::ShadowOpened),
+            kind: EventKind::ShadowOpened,
             cause: Cause::Threshold,
             new_state: None,
             details: Some(Box::new(EventDetails {
@@ -430,8 +426,7 @@ mod tests {
                 revision: Some(3),
             });
             let changed = Event {
-                subkind: Some(EventSubkind::ProfileChanged),
-                ..event(EventKind::Configured, Cause::Request, "")
+                ..event(EventKind::ProfileChanged, Cause::Request, "")
             };
             sample.event("", 10, changed);
             sample.history.manual.push(crate::Manual {

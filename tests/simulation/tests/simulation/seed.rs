@@ -18,7 +18,7 @@ use std::time::Duration;
 use brama_core::circuit::StateName;
 use brama_core::command::query::CircuitStatus;
 use brama_core::command::{Bootstrap, ReportBatch, ReportItem, SetMode};
-use brama_core::event::{Cause, Event, EventKind, EventSubkind};
+use brama_core::event::{Cause, Event, EventKind};
 use brama_core::limits::Limits;
 use brama_core::policy::{Expiry, Policy};
 use brama_core::report::Outcome;
@@ -574,12 +574,8 @@ impl Simulation {
             let events = nodes.events().values();
             events.filter(|seen| is_one(&seen.event)).count() as u64
         };
-        let of_kind = |kind, cause| {
-            count(&|event| event.kind == kind && event.cause == cause && event.subkind.is_none())
-        };
-        let of_subkind =
-            |subkind, cause| count(&|event| event.subkind == Some(subkind) && event.cause == cause);
-        let of_any_cause = |subkind| count(&|event| event.subkind == Some(subkind));
+        let of_kind = |kind, cause| count(&|event| event.kind == kind && event.cause == cause);
+        let of_any_cause = |kind| count(&|event| event.kind == kind);
         let expired = nodes
             .events()
             .values()
@@ -593,8 +589,7 @@ impl Simulation {
         };
         // Without `min_reporters`, only a decision suspends a client of this circuit.
         let is_decided = |event: &Event| {
-            event.subkind == Some(EventSubkind::ReporterSuspect)
-                && event.name == Some(name(DECIDED_CIRCUITS[0]))
+            event.kind == EventKind::ReporterSuspect && event.name == Some(name(DECIDED_CIRCUITS[0]))
         };
         let in_bulk = history.bulk.iter().filter_map(|command| command.done);
         let granted = history.probes.iter().filter(|probe| probe.granted.is_some());
@@ -606,9 +601,9 @@ impl Simulation {
             ("permits", granted.count() as u64),
             ("expired permits", of_kind(EventKind::ProbeExpired, Cause::Expiry)),
             ("overdue probes that counted", count(&is_overdue_success)),
-            ("suspensions", of_any_cause(EventSubkind::ReporterSuspect)),
+            ("suspensions", of_any_cause(EventKind::ReporterSuspect)),
             ("suspensions by a controller", count(&is_decided)),
-            ("sheddings", of_any_cause(EventSubkind::SheddingStarted)),
+            ("sheddings", of_any_cause(EventKind::SheddingStarted)),
             (
                 "openings ended",
                 of_kind(EventKind::CircuitHalfOpened, Cause::Expiry),
@@ -617,13 +612,10 @@ impl Simulation {
                 "closed by probes",
                 of_kind(EventKind::CircuitClosed, Cause::Probe),
             ),
-            (
-                "modes ended",
-                of_subkind(EventSubkind::ModeChanged, Cause::Expiry),
-            ),
+            ("modes ended", of_kind(EventKind::ModeChanged, Cause::Expiry)),
             (
                 "openings under a mode",
-                of_subkind(EventSubkind::ShadowOpened, Cause::Threshold),
+                of_kind(EventKind::ShadowOpened, Cause::Threshold),
             ),
             (
                 "circuits changed in bulk",
@@ -632,7 +624,7 @@ impl Simulation {
             ("profile changes", history.profile.len() as u64),
             (
                 "openings changed by the profile",
-                of_subkind(EventSubkind::ExpiryChanged, Cause::Request),
+                of_kind(EventKind::ExpiryChanged, Cause::Request),
             ),
             ("terms", nodes.terms() as u64),
             ("compacted", nodes.compacted()),

@@ -7,7 +7,7 @@ use brama_core::circuit::StateName;
 use brama_core::command::PermitId;
 use brama_core::command::query::{Availability, CircuitStatus, Totals};
 use brama_core::command::reply::{Admission, ItemReply};
-use brama_core::event::{Cause, Event, EventKind, EventSubkind};
+use brama_core::event::{Cause, Event, EventKind};
 use brama_core::layers::profile::{Profile, ProfileStatus};
 use brama_core::policy::{EffectivePolicy, Policy};
 use brama_core::report::meaning::{Finding, Meaning};
@@ -156,8 +156,7 @@ pub(crate) fn item_reply(item: v1::ReportItemResponse) -> Result<ItemReply, Erro
     })
 }
 
-/// Whether this version knows the event. Nodes send only events that the client knows according to
-/// its request, but this does not rely on it.
+/// Whether this version knows the event. A newer node can have more types and states.
 pub(crate) fn knows(event: &v1::Event) -> bool {
     let states = [event.previous_state, event.new_state];
     v1::EventType::try_from(event.r#type).is_ok()
@@ -168,7 +167,7 @@ pub(crate) fn knows(event: &v1::Event) -> bool {
 /// node can have more of both.
 pub(crate) fn event(event: v1::Event) -> Result<Event, Error> {
     let details = convert::event_details(&event);
-    let (kind, subkind) = kind(&event)?;
+    let kind = kind(&event)?;
     let cause = cause(event.cause)?;
     let permit = match event.permit_id.as_slice() {
         [] => None,
@@ -190,8 +189,9 @@ pub(crate) fn event(event: v1::Event) -> Result<Event, Error> {
         expires_at: optional_time(event.expires_at),
         permit,
         openings_in_a_row: event.openings_in_a_row,
-        subkind,
         details,
+        legacy_kind: None,
+        subkind: kind.is_added().then_some(kind),
     })
 }
 
@@ -213,11 +213,11 @@ fn optional_state(number: i32) -> Result<Option<StateName>, Error> {
     }
 }
 
-fn kind(event: &v1::Event) -> Result<(EventKind, Option<EventSubkind>), Error> {
+fn kind(event: &v1::Event) -> Result<EventKind, Error> {
     if event.r#type == i32::from(v1::EventType::Unspecified) {
         return Err(missing("event type"));
     }
-    Ok(convert::event_kind(event).unwrap_or((EventKind::Configured, None)))
+    Ok(convert::event_kind(event).unwrap_or(EventKind::Configured))
 }
 
 fn cause(number: i32) -> Result<Cause, Error> {

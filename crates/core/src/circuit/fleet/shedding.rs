@@ -38,7 +38,7 @@ use crate::circuit::rule_input::RuleInput;
 use crate::circuit::rules::RuleEffect;
 use crate::circuit::{Circuit, Rules};
 use crate::controller::decision::Shed;
-use crate::event::EventSubkind;
+use crate::event::EventKind;
 use crate::limits::{MAX_LEASE_MS, SESSION_IDLE_MS};
 use crate::status::condition::Signs;
 use crate::status::shedding::{RunningLimit, Shedding, SheddingCause};
@@ -53,14 +53,14 @@ const OVERLOAD_REASON_MS: u64 = 5000;
 /// A change of the shedding that the cluster records as an event: it has started, changed or ended.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SheddingChange {
-    pub(crate) subkind: EventSubkind,
+    pub(crate) kind: EventKind,
     pub(crate) shedding: Shedding,
 }
 
 impl SheddingChange {
     fn end_of(shedding: Shedding) -> Self {
         Self {
-            subkind: EventSubkind::SheddingEnded,
+            kind: EventKind::SheddingEnded,
             // The same shedding, but with all calls admitted.
             shedding: shedding.lifted(),
         }
@@ -230,14 +230,14 @@ impl Circuit {
             fleet.suspended.clear();
             self.generation += 1;
         }
-        let subkind = match before {
-            None => EventSubkind::SheddingStarted,
-            Some(before) if stops || before.cause != shed.shedding.cause => EventSubkind::SheddingChanged,
+        let kind = match before {
+            None => EventKind::SheddingStarted,
+            Some(before) if stops || before.cause != shed.shedding.cause => EventKind::SheddingChanged,
             Some(_) => return,
         };
         let effect = effect.get_or_insert_default();
         effect.shedding = Some(SheddingChange {
-            subkind,
+            kind,
             shedding: shed.shedding,
         });
         let failed_at = self.last_failure_at.get();

@@ -14,7 +14,7 @@ use crate::circuit::rule_input::RuleInput;
 use crate::circuit::rules::classes::without_failures;
 use crate::circuit::rules::{MetRule, RuleEffect};
 use crate::circuit::{Circuit, Rules};
-use crate::event::EventSubkind;
+use crate::event::EventKind;
 use crate::status::shedding::Shedding;
 
 impl Circuit {
@@ -117,18 +117,18 @@ impl Circuit {
         reason: Option<&Arc<str>>,
         effect: &mut Option<Box<RuleEffect>>,
     ) {
-        let (subkind, shedding) = match (verdict, before, self.shedding()) {
-            (Some(Verdict::Ended(shedding)), ..) => (EventSubkind::SheddingEnded, shedding),
-            (_, None, Some(after)) => (EventSubkind::SheddingStarted, after),
-            (Some(Verdict::Stopped), _, Some(after)) => (EventSubkind::SheddingChanged, after),
+        let (kind, shedding) = match (verdict, before, self.shedding()) {
+            (Some(Verdict::Ended(shedding)), ..) => (EventKind::SheddingEnded, shedding),
+            (_, None, Some(after)) => (EventKind::SheddingStarted, after),
+            (Some(Verdict::Stopped), _, Some(after)) => (EventKind::SheddingChanged, after),
             (_, Some(before), Some(after)) if before.cause != after.cause => {
-                (EventSubkind::SheddingChanged, after)
+                (EventKind::SheddingChanged, after)
             }
             _ => return,
         };
         let effect = effect.get_or_insert_default();
-        effect.shedding = Some(SheddingChange { subkind, shedding });
-        if subkind != EventSubkind::SheddingEnded {
+        effect.shedding = Some(SheddingChange { kind, shedding });
+        if kind != EventKind::SheddingEnded {
             effect.reason = reason.or(self.last_reason.as_ref()).cloned();
         }
         if verdict == Some(Verdict::Stopped) {
@@ -144,7 +144,7 @@ impl Circuit {
     fn end_adaptive(&mut self) -> Option<SheddingChange> {
         let shedding = self.fleet_8_mut()?.adaptive.take()?.end_episode()?;
         Some(SheddingChange {
-            subkind: EventSubkind::SheddingEnded,
+            kind: EventKind::SheddingEnded,
             shedding,
         })
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::command::Caller;
 use crate::command::reply::Refusal;
-use crate::event::{Event, EventDetails, EventSubkind};
+use crate::event::{Event, EventDetails, EventKind};
 use crate::layers::entries::{Action, Apply, EntryChange};
 use crate::layers::{Hiding, LayerChange, LayerKind, Target};
 use crate::machine::Machine;
@@ -70,7 +70,7 @@ impl Machine {
                     };
                     let event = Event {
                         name: Some(name.clone()),
-                        subkind: Some(EventSubkind::EntryChanged),
+                        kind: EventKind::EntryChanged,
                         details: details.boxed(),
                         ..Event::default()
                     };

@@ -11,7 +11,7 @@ use super::profiles::check_revision;
 use crate::command::bulk::{Bulk, BulkAction, KeptCounts};
 use crate::command::reply::{Answer, Refusal, Reply};
 use crate::command::{Caller, Configure};
-use crate::event::{Cause, Event, EventDetails, EventSubkind};
+use crate::event::{Cause, Event, EventDetails, EventKind};
 use crate::layers::Layers;
 use crate::machine::Machine;
 use crate::policy::PolicyChange;
@@ -154,7 +154,7 @@ impl Machine {
         };
         let event = Event {
             name: Some(name.clone()),
-            subkind: Some(EventSubkind::SettingsChanged),
+            kind: EventKind::SettingsChanged,
             reason: reason.clone(),
             details: details.boxed(),
             ..Event::default()

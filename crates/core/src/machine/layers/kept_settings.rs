@@ -19,7 +19,7 @@ use crate::circuit::Circuit;
 use crate::circuit::controls::Registration;
 use crate::command::reply::Refusal;
 use crate::command::{Caller, IfExists, Register, Registrant};
-use crate::event::{Cause, Event, EventSubkind};
+use crate::event::{Cause, Event, EventKind};
 use crate::machine::Machine;
 use crate::policy::{ClassRules, Policy};
 use crate::tables::kept_table::KeptSettings;
@@ -150,7 +150,7 @@ impl Machine {
 pub(in crate::machine) fn settings_forgotten(name: CircuitName, cause: Cause) -> Event {
     Event {
         name: Some(name),
-        subkind: Some(EventSubkind::SettingsForgotten),
+        kind: EventKind::SettingsForgotten,
         cause,
         ..Event::default()
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::command::reply::{Answer, Refusal, Reply};
 use crate::command::{Caller, PutProfile, RemoveProfile};
-use crate::event::{Cause, Event, EventDetails, EventKind, EventSubkind};
+use crate::event::{Cause, Event, EventDetails, EventKind};
 use crate::feature_level::FeatureLevel;
 use crate::layers::profile::{Profile, ProfileStatus};
 use crate::layers::{LayerChange, LayerKind, Layers, Settings, Target};
@@ -120,8 +120,7 @@ impl Machine {
             ..self.details_of_change(caller, change)
         };
         let event = Event {
-            kind: EventKind::Configured,
-            subkind: Some(EventSubkind::ProfileChanged),
+            kind: EventKind::ProfileChanged,
             cause: Cause::Request,
             details: details.boxed(),
             ..Event::default()

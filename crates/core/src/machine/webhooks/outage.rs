@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use crate::circuit::Circuit;
 use crate::event::incident::{Incident, OngoingIncident};
-use crate::event::{Event, EventSubkind};
+use crate::event::{Event, EventKind};
 use crate::feature_level::FeatureLevel;
 use crate::status::mode::Mode;
 use crate::types::ids::CircuitId;
@@ -103,8 +103,7 @@ impl Webhook {
             return None;
         }
         let incident = circuit.ongoing_incident().filter(|_| !self.is_muted(circuit));
-        let ends_mode =
-            self.settings.format == Format::PagerDuty && event.subkind == Some(EventSubkind::ModeChanged);
+        let ends_mode = self.settings.format == Format::PagerDuty && event.kind == EventKind::ModeChanged;
         let begin = |incident: &Arc<OngoingIncident>| {
             self.new_outage(
                 incident,

@@ -115,7 +115,7 @@ fn story(events: &[Event], circuit: &str) -> Vec<String> {
             "{:?}",
             (event.kind, &event.reason, &event.metadata, event.generation)
         );
-        match event.kind {
+        match event.counts_as() {
             EventKind::Success => successes += event.count,
             EventKind::Failure => lines.extend(vec![line; event.count as usize]),
             _ => lines.push(format!("{line} after {successes}")),

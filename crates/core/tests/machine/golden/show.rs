@@ -433,7 +433,7 @@ pub(crate) fn event(event: &Event) -> String {
             event.generation, event.failure_count
         );
     }
-    if matches!(event.kind, EventKind::Success | EventKind::Failure) || event.count > 0 {
+    if event.is_report() || event.count > 0 {
         let _ = write!(text, " count={}", event.count);
     }
     if event.openings_in_a_row > 0 {
@@ -442,7 +442,7 @@ pub(crate) fn event(event: &Event) -> String {
     if let Some(permit) = event.permit {
         let _ = write!(text, " permit={}", permit.0);
     }
-    match (event.kind, event.expires_at) {
+    match (event.counts_as(), event.expires_at) {
         (_, Some(at)) => {
             let _ = write!(text, " expires_at={}", time(at));
         }

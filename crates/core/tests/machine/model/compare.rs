@@ -13,7 +13,7 @@ use brama_core::command::reply::{Answer, Refusal, Reply};
 use brama_core::command::{Bootstrap, ClusterId, Command, Due, ReportBatch, ReportItem, SessionStamp};
 use brama_core::controller::decision::Action;
 use brama_core::event::incident::Trigger;
-use brama_core::event::{Event, EventDetails, EventKind, EventSubkind};
+use brama_core::event::{Event, EventDetails, EventKind};
 use brama_core::format::snapshot::Frozen;
 use brama_core::limits::Limits;
 use brama_core::policy::{Expiry, GlobalOptions, Policy};
@@ -262,12 +262,11 @@ impl Pair {
         let cause_in = |event: &Event| Some(event.details.as_ref()?.shedding.as_ref()?.cause);
         let events = self.model.events.iter();
         for event in events.filter(|event| event.name.as_ref() == Some(&status.name)) {
-            match (kind_without_mode(event), event.subkind) {
-                (_, Some(EventSubkind::ModeChanged)) => {}
-                (EventKind::CircuitOpened, _) | (_, Some(EventSubkind::SheddingStarted)) => {
+            match kind_without_mode(event) {
+                EventKind::CircuitOpened | EventKind::SheddingStarted => {
                     start = start.or(Some((event, event)));
                 }
-                (_, Some(EventSubkind::SheddingChanged)) if self.model.has_level_14 => {
+                EventKind::SheddingChanged if self.model.has_level_14 => {
                     if let Some((_, why)) = &mut start
                         && cause_in(why) == Some(SheddingCause::Overload)
                         && cause_in(event) == Some(SheddingCause::Outage)
@@ -275,8 +274,10 @@ impl Pair {
                         *why = event;
                     }
                 }
-                (EventKind::CircuitClosed | EventKind::CircuitReset | EventKind::Registration, _)
-                | (_, Some(EventSubkind::SheddingEnded)) => start = None,
+                EventKind::CircuitClosed
+                | EventKind::CircuitReset
+                | EventKind::Registration
+                | EventKind::SheddingEnded => start = None,
                 _ => {}
             }
         }
@@ -333,7 +334,12 @@ impl Pair {
             prop_assert_eq!(available.available, expected);
         }
         let events = machine.events_after(self.compared, usize::MAX).unwrap();
-        let events: Vec<_> = events.iter().map(|event| without_incident(event)).collect();
+        let mut events: Vec<_> = events.iter().map(|event| without_incident(event)).collect();
+        let is_below_15 = machine.feature_level() < FeatureLevel::FIFTEENTH;
+        for event in &mut events {
+            let has_legacy_kind = event.legacy_kind.take().is_some();
+            prop_assert_eq!(has_legacy_kind, is_below_15 && event.kind.is_added());
+        }
         prop_assert_eq!(&events[..], &self.model.events[self.compared as usize..]);
         self.compared = machine.revision();
         prop_assert_eq!(machine.circuit_count(), self.model.circuits.len() as u64);

@@ -43,11 +43,14 @@ impl EventMessageCache {
     }
 
     /// Returns the message for an event. It can be read as `SubscribeResponse` and as
-    /// `WatchResponse`. `vocabulary` is the newest event vocabulary that the subscriber knows.
-    pub(crate) fn message(&self, cluster: ClusterId, event: &Event, vocabulary: u32) -> Encoded {
-        if vocabulary < convert::vocabulary_of(event) {
-            // Such subscribers are rare, so their messages are not cached.
-            return encode(cluster, event.revision, convert::event_of_first_types(event));
+    /// `WatchResponse`. `is_old_client`: the subscriber was built for 0.14.0.
+    pub(crate) fn message(&self, cluster: ClusterId, event: &Event, is_old_client: bool) -> Encoded {
+        // The Rust client of 0.14.0 would silently skip a type that it does not know. Such events
+        // are rare, so their messages are not cached.
+        if is_old_client && convert::has_subtype(event.kind) {
+            let mut message = v1::Event::from(event);
+            message.set_type(v1::EventType::Configured);
+            return encode(cluster, event.revision, message);
         }
         // The slots stay locked while the message is encoded: other subscribers wait for it instead
         // of encoding it too.
@@ -88,45 +91,38 @@ pub(super) fn encode(cluster: ClusterId, revision: u64, event: v1::Event) -> Enc
 mod tests {
     use prost::Message as _;
 
-    use brama_core::event::{EventKind, EventSubkind};
+    use brama_core::event::EventKind;
     use brama_core::types::time::ClusterTime;
-    use brama_proto::VOCABULARY;
 
     use super::*;
 
     const CLUSTER: ClusterId = ClusterId(7);
 
     #[test]
-    fn a_subscriber_gets_only_types_that_it_knows() {
+    fn only_a_client_of_0_14_gets_newer_types_as_configured() {
+        use v1::EventType::{Configured, ReporterSuspect, SheddingStarted};
         let cache = EventMessageCache::new();
-        let upgraded = Event {
-            revision: 5,
-            kind: EventKind::Configured,
-            subkind: Some(EventSubkind::ClusterUpgraded),
-            count: 2,
-            ..Event::default()
-        };
-        let suspect = Event {
-            revision: 6,
-            subkind: Some(EventSubkind::ReporterSuspect),
-            ..upgraded.clone()
-        };
-        // A message that is cached for one vocabulary must not be sent for the other.
-        for vocabulary in [0, 2, VOCABULARY, 2, 0, VOCABULARY] {
-            let expected = match vocabulary {
-                0 => [v1::EventType::Configured; 2],
-                2 => [v1::EventType::ClusterUpgraded, v1::EventType::Configured],
-                _ => [v1::EventType::ClusterUpgraded, v1::EventType::ReporterSuspect],
+        let sent = |revision, kind, is_old_client| {
+            let event = Event {
+                revision,
+                kind,
+                ..Event::default()
             };
-            for (event, expected) in [&upgraded, &suspect].into_iter().zip(expected) {
-                let message = cache.message(CLUSTER, event, vocabulary);
-                let message = v1::SubscribeResponse::decode(message.as_bytes()).unwrap();
-                let Some(Message::Event(sent)) = message.message else {
-                    panic!("no event")
-                };
-                let sent = (sent.r#type(), sent.revision, sent.count);
-                assert_eq!(sent, (expected, event.revision, 2), "vocabulary {vocabulary}");
-            }
+            let message = cache.message(CLUSTER, &event, is_old_client);
+            let message = v1::SubscribeResponse::decode(message.as_bytes()).unwrap();
+            let Some(Message::Event(sent)) = message.message else {
+                panic!("no event")
+            };
+            (sent.r#type(), sent.subtype)
+        };
+        // A message that is cached for one kind of client must not be sent to the other.
+        for (is_old, expected) in [(true, Configured), (false, SheddingStarted), (true, Configured)] {
+            let subtype = Some("shedding_started".to_owned());
+            assert_eq!(sent(5, EventKind::SheddingStarted, is_old), (expected, subtype));
+            assert_eq!(
+                sent(6, EventKind::ReporterSuspect, is_old),
+                (ReporterSuspect, None)
+            );
         }
     }
 
@@ -156,7 +152,7 @@ mod tests {
                 _ => "short",
             };
             let event = event(revision, reason);
-            let message = cache.message(CLUSTER, &event, VOCABULARY);
+            let message = cache.message(CLUSTER, &event, false);
             let alone = encode(CLUSTER, revision, (&event).into());
             assert_eq!(message, alone, "revision {revision}");
         }
@@ -168,7 +164,7 @@ mod tests {
             let cache = EventMessageCache::new();
             let reason = "x".repeat(bytes - 300);
             let newest = number as u64;
-            let message = |revision| cache.message(CLUSTER, &event(revision, &reason), VOCABULARY);
+            let message = |revision| cache.message(CLUSTER, &event(revision, &reason), false);
             let first: Vec<_> = (1..=newest).map(message).collect();
             for (made, revision) in first.iter().zip(1..) {
                 let again = message(revision);
@@ -179,7 +175,7 @@ mod tests {
 
     #[test]
     fn a_message_can_be_read_as_subscribe_response_and_as_watch_response() {
-        let message = EventMessageCache::new().message(CLUSTER, &event(12, "why"), VOCABULARY);
+        let message = EventMessageCache::new().message(CLUSTER, &event(12, "why"), false);
         let subscribed = v1::SubscribeResponse::decode(message.as_bytes()).unwrap();
         let watched = v1::WatchResponse::decode(message.as_bytes()).unwrap();
         let Some(Message::Event(event)) = subscribed.message else {

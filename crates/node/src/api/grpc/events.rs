@@ -21,7 +21,7 @@ use brama_core::{CircuitName, Machine, Refusal};
 use brama_proto::encoded::Encoded;
 use brama_proto::encoded::events_server::Events;
 use brama_proto::reason::ErrorReason;
-use brama_proto::{convert, v1};
+use brama_proto::{VOCABULARY, convert, v1};
 use brama_raft::Replica;
 
 use super::event_message_cache::{self, EventMessageCache};
@@ -36,9 +36,6 @@ use brama_filter::Filter;
 
 /// The number of circuits in one message of a snapshot.
 const SNAPSHOT_PAGE: usize = 100;
-/// From this `vocabulary` on, clients that watch some circuits also get the events without a
-/// circuit that may change their policies.
-const POLICY_CHANGES: u32 = 4;
 /// How long a subscription that begins now waits until this node is up to date.
 const CATCH_UP_TIME: Duration = Duration::from_secs(1);
 
@@ -115,7 +112,7 @@ impl Events for Api {
             names: sorted(names.clone()),
             filters: filters.is_any().then(|| Box::new(filters)),
             changes_only: changes.clone(),
-            policy_changes: message.vocabulary >= POLICY_CHANGES,
+            policy_changes: true,
         };
         let (end, machine) = (self.end_streams.clone(), frozen.reader());
         let (conditions, now) = (self.monitor.conditions(), self.replica.now());
@@ -174,8 +171,8 @@ impl Events for Api {
 /// Encodes the messages of one subscriber. Each subscriber has one, so it holds only what it needs.
 struct MessageEncoder {
     cluster: ClusterId,
-    /// The newest event vocabulary that the client knows.
-    vocabulary: u32,
+    /// Whether the subscriber was built for 0.14.0.
+    is_old_client: bool,
     replica: Replica,
     event_messages: EventMessageCache,
     /// The rights of a subscriber with limited scopes.
@@ -197,7 +194,7 @@ impl MessageEncoder {
             }
             Err(ended) => (VecDeque::new(), Some(Err(end_status(self.cluster, ended)))),
         };
-        let (cluster, vocabulary) = (self.cluster, self.vocabulary);
+        let (cluster, is_old_client) = (self.cluster, self.is_old_client);
         let event_messages = self.event_messages.clone();
         let hidden = self
             .limited
@@ -207,10 +204,11 @@ impl MessageEncoder {
         let has_filter = self.has_filter;
         let events = events.into_iter().filter_map(move |event| {
             if !hidden.contains(&event.revision) {
-                return Some(event_messages.message(cluster, &event, vocabulary));
+                return Some(event_messages.message(cluster, &event, is_old_client));
             }
             // That an expression has matched would reveal the details.
-            (!has_filter).then(|| message_without_details(cluster, &event, vocabulary))
+            let message = (!has_filter).then(|| access::without_details(&v1::Event::from(&*event)))?;
+            Some(event_message_cache::encode(cluster, event.revision, message))
         });
         events.map(Ok).chain(other)
     }
@@ -232,14 +230,6 @@ impl MessageEncoder {
             })),
         })
     }
-}
-
-fn message_without_details(cluster: ClusterId, event: &Event, vocabulary: u32) -> Encoded {
-    let whole = match vocabulary < convert::vocabulary_of(event) {
-        true => convert::event_of_first_types(event),
-        false => event.into(),
-    };
-    event_message_cache::encode(cluster, event.revision, access::without_details(&whole))
 }
 
 impl Api {
@@ -268,7 +258,7 @@ impl Api {
     fn message_encoder(&self, cluster: ClusterId, vocabulary: u32) -> MessageEncoder {
         MessageEncoder {
             cluster,
-            vocabulary,
+            is_old_client: (1..VOCABULARY).contains(&vocabulary),
             replica: self.replica.clone(),
             event_messages: self.event_messages.clone(),
             limited: access::limited_rights().map(Box::new),

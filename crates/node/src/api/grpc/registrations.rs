@@ -8,7 +8,7 @@ use tonic_types::StatusExt as _;
 use brama_core::layers::deployment::{Claim, Process};
 use brama_core::policy::Policy;
 use brama_core::{ClusterTime, Command, FeatureLevel, Machine, Refusal};
-use brama_proto::{VOCABULARY, convert, v1};
+use brama_proto::{convert, v1};
 use brama_sync::Wanted;
 
 use super::fleet::Circuits;
@@ -49,7 +49,7 @@ impl Registration {
             policy: register.policy,
             metadata: register.metadata,
             if_exists: v1::IfExists::Keep.into(),
-            vocabulary: VOCABULARY,
+            vocabulary: 0,
             actor: Some(client.service.clone()),
             origin: Some(client.host.clone()),
             default_deployment: register.follow_by_default.then(|| deployment.clone()),

@@ -316,7 +316,7 @@ fn registrations_and_configurations_are_converted_with_all_fields() {
             policy: Some(full_policy()),
             metadata: entries(2),
             if_exists: message.into(),
-            vocabulary: 3,
+            vocabulary: 0,
             actor: Some("alice".into()),
             origin: Some("deploy".into()),
             deployment: None,
@@ -330,15 +330,6 @@ fn registrations_and_configurations_are_converted_with_all_fields() {
         assert_eq!(metadata_message(&register.metadata), entries(2));
         assert!(register.knows_added_options);
         assert_eq!(register.caller, alice());
-    }
-    let of_older_client = v1::RegisterRequest {
-        name: named(None, "i"),
-        vocabulary: 2,
-        ..Default::default()
-    };
-    match register(of_older_client) {
-        Ok(Command::Register(register)) => assert!(!register.knows_added_options),
-        other => panic!("{other:?}"),
     }
     let first = PolicyOption::ALL.into_iter().map(PolicyOption::name);
     let request = v1::ConfigureRequest {

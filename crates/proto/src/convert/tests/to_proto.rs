@@ -8,7 +8,7 @@ use brama_core::command::query::{CircuitStatus, Totals, WindowFigures};
 use brama_core::command::reply::ItemReply;
 use brama_core::command::{Caller, PermitId};
 use brama_core::event::{
-    Cause, DecidingRule, Event, EventDetails, EventKind, EventSubkind, ModeChange, RuleKind, ShadowStates,
+    Cause, DecidingRule, Event, EventDetails, EventKind, ModeChange, RuleKind, ShadowStates,
 };
 use brama_core::policy::{AddedOption, EffectivePolicy, Expiry, ExpiryStrategy, PolicyOption};
 use brama_core::report::{ReportDetails, Sample};
@@ -38,6 +38,7 @@ fn events_are_converted_with_all_fields() {
         expires_at: Some(ClusterTime::from_micros(2_000_000)),
         permit: Some(PermitId(1)),
         openings_in_a_row: 6,
+        legacy_kind: None,
         subkind: None,
         details: Some(Box::new(details())),
     };
@@ -240,55 +241,9 @@ fn unknown_details_are_left_out() {
     assert_eq!(event_details(&newer), None);
 }
 
-#[test]
-fn clients_get_only_types_that_they_know() {
-    for (subkind, vocabulary, older_type) in [
-        (None, 0, v1::EventType::Configured),
-        (Some(EventSubkind::ClusterUpgraded), 2, v1::EventType::Configured),
-        (Some(EventSubkind::ExpiryChanged), 2, v1::EventType::Configured),
-        (Some(EventSubkind::ReporterSuspect), 3, v1::EventType::Configured),
-        (Some(EventSubkind::CallsReported), 3, v1::EventType::Success),
-        (Some(EventSubkind::ModeChanged), 4, v1::EventType::CircuitOpened),
-        (Some(EventSubkind::ProfileChanged), 4, v1::EventType::Configured),
-        (Some(EventSubkind::ShadowOpened), 4, v1::EventType::Configured),
-        (
-            Some(EventSubkind::ShadowReporterSuspect),
-            4,
-            v1::EventType::Configured,
-        ),
-    ] {
-        let kind = match subkind {
-            Some(EventSubkind::CallsReported) => EventKind::Success,
-            Some(EventSubkind::ModeChanged) => EventKind::CircuitOpened,
-            _ => EventKind::Configured,
-        };
-        let event = Event {
-            kind,
-            subkind,
-            ..Event::default()
-        };
-        assert_eq!(vocabulary_of(&event), vocabulary);
-        assert!(vocabulary <= crate::VOCABULARY);
-        assert_eq!(event_of_first_types(&event).r#type(), older_type);
-    }
-}
-
 /// Equal names show that no value is converted to a wrong one.
 #[test]
 fn enums_have_the_names_of_the_core() {
-    for kind in EventKind::ALL {
-        let expected = format!("EVENT_TYPE_{}", kind.name().to_uppercase());
-        assert_eq!(v1::EventType::from(kind).as_str_name(), expected);
-    }
-    // Newer ones are sent as a subtype.
-    for &subkind in &EventSubkind::ALL[..14] {
-        let event = Event {
-            subkind: Some(subkind),
-            ..Event::default()
-        };
-        let expected = format!("EVENT_TYPE_{}", subkind.name().to_uppercase());
-        assert_eq!(v1::Event::from(&event).r#type().as_str_name(), expected);
-    }
     for rule in RuleKind::ALL {
         let expected = format!("RULE_KIND_{}", rule.name().to_uppercase());
         assert_eq!(v1::RuleKind::from(rule).as_str_name(), expected);

@@ -22,9 +22,6 @@ use crate::toolkit::*;
 
 /// While a node is down, the client tries the other nodes for this time.
 const TIMEOUT: &str = "60s";
-/// The kinds of events that the first release knows. Nodes send newer kinds in another form to
-/// clients that do not know them: see [`older_kind`].
-const FIRST_KINDS: std::ops::RangeInclusive<i32> = 1..=12;
 
 /// The output format of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -226,17 +223,15 @@ impl Printed {
 
 /// The first field that differs from the event of the subscribers.
 fn difference(printed: &Value, expected: &v1::Event) -> Option<String> {
-    let own_kind = short(expected.r#type().as_str_name(), "EVENT_TYPE_");
-    let is_known = FIRST_KINDS.contains(&expected.r#type);
-    // The old release can know some of the newer kinds.
-    let kind = if is_known || printed["type"] == own_kind.as_str() {
-        own_kind
-    } else {
-        older_kind(expected).to_owned()
+    // The old release has no types for the events with a subtype, so it must get them as before.
+    let kind = match expected.subtype {
+        Some(_) => "configured".to_owned(),
+        None => short(expected.r#type().as_str_name(), "EVENT_TYPE_"),
     };
     let name = expected.name.as_ref();
     let fields = [
         ("type", json!(kind)),
+        ("subtype", json!(expected.subtype)),
         ("previous_state", state(expected.previous_state())),
         ("new_state", state(expected.new_state())),
         ("failure_count", json!(expected.failure_count)),
@@ -270,17 +265,6 @@ fn difference(printed: &Value, expected: &v1::Event) -> Option<String> {
         })
 }
 
-/// The kind of a newer event for clients that do not know it.
-fn older_kind(event: &v1::Event) -> &'static str {
-    match (event.r#type(), event.new_state()) {
-        (v1::EventType::CallsReported, _) => "success",
-        (v1::EventType::ModeChanged, v1::State::Open) => "circuit_opened",
-        (v1::EventType::ModeChanged, v1::State::HalfOpen) => "circuit_half_opened",
-        (v1::EventType::ModeChanged, _) => "circuit_closed",
-        _ => "configured",
-    }
-}
-
 fn state(state: v1::State) -> Value {
     json!(short(state.as_str_name(), "STATE_"))
 }
@@ -309,7 +293,8 @@ mod tests {
 
     fn line(revision: u64, kind: &str) -> String {
         json!({ "cursor": "c1", "event": {
-            "revision": revision, "type": kind, "previous_state": "closed", "new_state": "closed", "failure_count": 0, "generation": 0,
+            "revision": revision, "type": kind, "subtype": (kind == "configured").then_some("shedding_started"),
+            "previous_state": "closed", "new_state": "closed", "failure_count": 0, "generation": 0,
             "count": 0, "openings_in_a_row": 0, "permit_id": "", "metadata": {},
         }})
         .to_string()
@@ -325,7 +310,8 @@ mod tests {
         ledger.deliver(
             1,
             v1::Event {
-                r#type: 99,
+                r#type: v1::EventType::SheddingStarted.into(),
+                subtype: Some("shedding_started".into()),
                 ..event(3)
             },
         );

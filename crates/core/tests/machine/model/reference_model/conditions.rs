@@ -1,7 +1,7 @@
 //! How the reference model keeps subscribers up to date: it replays all events as one of them.
 
 use brama_core::circuit::StateName;
-use brama_core::event::{Cause, EventDetails, EventKind, EventSubkind};
+use brama_core::event::{Cause, EventDetails, EventKind};
 use brama_core::status::condition::Condition;
 use brama_core::status::mode::Mode;
 
@@ -52,8 +52,7 @@ impl ReferenceModel {
             (Condition::Limited, Condition::Healthy) => Cause::Expiry,
             _ => Cause::Request,
         };
-        self.record(at, EventKind::Configured, cause, |event| {
-            event.subkind = Some(EventSubkind::ConditionUpdated);
+        self.record(at, EventKind::ConditionUpdated, cause, |event| {
             event.details = Some(Box::new(EventDetails {
                 condition: Some(condition),
                 ..EventDetails::default()
@@ -70,16 +69,16 @@ impl ReferenceModel {
             .filter(|event| !event.is_report() && event.name.as_ref() == name)
         {
             told = event.condition().unwrap_or(told);
-            match (kind_without_mode(event), event.subkind) {
-                (_, Some(EventSubkind::ModeChanged)) => {}
-                (_, Some(EventSubkind::SheddingStarted)) => sheds = true,
-                (EventKind::Registration, _) => (told, sheds) = (Condition::Healthy, false),
+            match kind_without_mode(event) {
+                EventKind::SheddingStarted => sheds = true,
+                EventKind::Registration => (told, sheds) = (Condition::Healthy, false),
                 // The events of the model lack the incident by which this one has a condition.
-                (EventKind::CircuitClosed | EventKind::CircuitReset, None) if sheds => {
+                EventKind::CircuitClosed | EventKind::CircuitReset if sheds && !event.kind.is_added() => {
                     (told, sheds) = (Condition::Healthy, false)
                 }
-                (EventKind::CircuitClosed | EventKind::CircuitReset, _)
-                | (_, Some(EventSubkind::SheddingEnded)) => sheds = false,
+                EventKind::CircuitClosed | EventKind::CircuitReset | EventKind::SheddingEnded => {
+                    sheds = false
+                }
                 _ => {}
             }
         }

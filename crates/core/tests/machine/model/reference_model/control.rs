@@ -5,7 +5,7 @@ use std::sync::Arc;
 use brama_core::circuit::StateName;
 use brama_core::command::query::CircuitStatus;
 use brama_core::command::reply::Admission;
-use brama_core::event::{Cause, Event, EventDetails, EventKind, EventSubkind, ModeChange, ShadowStates};
+use brama_core::event::{Cause, Event, EventDetails, EventKind, ModeChange, ShadowStates};
 use brama_core::layers::profile::{Profile, ProfileStatus};
 use brama_core::policy::{AddedOption, EffectivePolicy, InheritedOptions, Origin, Policy, PolicyOption};
 use brama_core::selector::Selector;
@@ -97,19 +97,18 @@ impl Circuit {
     }
 }
 
-const TRANSITIONS: [(EventKind, EventSubkind); 4] = [
-    (EventKind::CircuitOpened, EventSubkind::ShadowOpened),
-    (EventKind::CircuitHalfOpened, EventSubkind::ShadowHalfOpened),
-    (EventKind::CircuitClosed, EventSubkind::ShadowClosed),
-    (EventKind::CircuitReset, EventSubkind::ShadowReset),
+const TRANSITIONS: [(EventKind, EventKind); 4] = [
+    (EventKind::CircuitOpened, EventKind::ShadowOpened),
+    (EventKind::CircuitHalfOpened, EventKind::ShadowHalfOpened),
+    (EventKind::CircuitClosed, EventKind::ShadowClosed),
+    (EventKind::CircuitReset, EventKind::ShadowReset),
 ];
 
 /// The event of a circuit with this mode. `event`: the one that it would have without a mode.
 pub(super) fn through_mode(event: Event, mode: &SetMode) -> Event {
     let shown = |state: Option<StateName>| state.map(|_| mode.state());
     let shadow = TRANSITIONS.iter().find(|(kind, _)| *kind == event.kind);
-    let shadow = shadow.filter(|_| event.subkind.is_none());
-    let is_suspicion = event.subkind == Some(EventSubkind::ReporterSuspect);
+    let is_suspicion = event.kind == EventKind::ReporterSuspect;
     let details = (shadow.is_some() || is_suspicion).then(|| {
         Box::new(EventDetails {
             shadow: Some(ShadowStates {
@@ -122,11 +121,10 @@ pub(super) fn through_mode(event: Event, mode: &SetMode) -> Event {
     Event {
         previous_state: shown(event.previous_state),
         new_state: shown(event.new_state),
-        kind: shadow.map_or(event.kind, |_| EventKind::Configured),
-        subkind: match (shadow, event.subkind) {
-            (Some((_, subkind)), _) => Some(*subkind),
-            (None, Some(EventSubkind::ReporterSuspect)) => Some(EventSubkind::ShadowReporterSuspect),
-            (None, subkind) => subkind,
+        kind: match shadow {
+            Some((_, shadow)) => *shadow,
+            None if is_suspicion => EventKind::ShadowReporterSuspect,
+            None => event.kind,
         },
         details: details.or(event.details.clone()),
         ..event
@@ -134,9 +132,7 @@ pub(super) fn through_mode(event: Event, mode: &SetMode) -> Event {
 }
 
 pub(crate) fn kind_without_mode(event: &Event) -> EventKind {
-    let shadow = TRANSITIONS
-        .iter()
-        .find(|(_, subkind)| Some(*subkind) == event.subkind);
+    let shadow = TRANSITIONS.iter().find(|(_, shadow)| *shadow == event.kind);
     shadow.map_or(event.kind, |(kind, _)| *kind)
 }
 
@@ -204,12 +200,7 @@ impl ReferenceModel {
             revision,
             time: self.now,
             name: Some(name),
-            kind: match after.state {
-                StateName::Open => EventKind::CircuitOpened,
-                StateName::HalfOpen => EventKind::CircuitHalfOpened,
-                StateName::Closed => EventKind::CircuitClosed,
-            },
-            subkind: Some(EventSubkind::ModeChanged),
+            kind: EventKind::ModeChanged,
             previous_state: Some(before.state),
             new_state: Some(after.state),
             failure_count: after.failure_count,
@@ -378,8 +369,7 @@ impl ReferenceModel {
         self.events.push(Event {
             revision: self.events.len() as u64 + 1,
             time: self.now,
-            kind: EventKind::Configured,
-            subkind: Some(EventSubkind::ProfileChanged),
+            kind: EventKind::ProfileChanged,
             details: Some(Box::new(EventDetails {
                 profile: Some(name.clone()),
                 ..details

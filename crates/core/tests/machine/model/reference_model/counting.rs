@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use brama_core::circuit::StateName;
 use brama_core::command::reply::ItemReply;
-use brama_core::event::{Cause, Event, EventDetails, EventKind, EventSubkind};
+use brama_core::event::{Cause, Event, EventDetails, EventKind};
 use brama_core::policy::{EffectivePolicy, Expiry, ExpiryStrategy};
 use brama_core::report::{Outcome, ReportDetails};
 use brama_core::{Metadata, SharedMetadata, Summary};
@@ -223,8 +223,7 @@ impl ReferenceModel {
         if circuit.status.expires_at != end {
             circuit.status.expires_at = end;
             circuit.fleet.order = None;
-            self.record(at, EventKind::Configured, Cause::Request, |event| {
-                event.subkind = Some(EventSubkind::ExpiryChanged);
+            self.record(at, EventKind::ExpiryChanged, Cause::Request, |event| {
                 event.expires_at = end;
             });
         }
@@ -330,8 +329,7 @@ impl ReferenceModel {
                 || ignores_failures
                 || (self.has_level_7 && details.summary.is_some()))
         {
-            self.record(at, EventKind::Success, Cause::Request, |event| {
-                event.subkind = Some(EventSubkind::CallsReported);
+            self.record(at, EventKind::CallsReported, Cause::Request, |event| {
                 event.reason.clone_from(&call.reason);
                 event.details = Some(details);
                 of_item(event, call, &before, failure_count, &metadata);
@@ -377,8 +375,7 @@ impl ReferenceModel {
             [None, Some(status.generation), Some(status.generation - 1)].contains(&call.generation);
         if circuit.opened_by_retry_after && is_recent && end > status.expires_at {
             status.expires_at = end;
-            self.record(at, EventKind::Configured, Cause::Request, |event| {
-                event.subkind = Some(EventSubkind::ExpiryChanged);
+            self.record(at, EventKind::ExpiryChanged, Cause::Request, |event| {
                 event.expires_at = end;
                 event.reason.clone_from(&call.reason);
                 event.metadata = metadata.clone();

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use brama_core::ClusterTime;
 use brama_core::circuit::StateName;
 use brama_core::controller::decision::{ProbeOrder, Shed};
-use brama_core::event::{Cause, DecidingRule, EventDetails, EventKind, EventSubkind};
+use brama_core::event::{Cause, DecidingRule, EventDetails, EventKind};
 use brama_core::policy::EffectivePolicy;
 use brama_core::report::Outcome::{self, Failure, Success};
 use brama_core::types::ids::Name;
@@ -455,8 +455,7 @@ impl ReferenceModel {
                 stop.reason = reason.clone().or(stop.reason.take());
             }
         }
-        self.record(at, EventKind::Configured, Cause::Threshold, |event| {
-            event.subkind = Some(EventSubkind::ReporterSuspect);
+        self.record(at, EventKind::ReporterSuspect, Cause::Threshold, |event| {
             event.reason.clone_from(reason);
             event.expires_at = until;
             event.details = Some(Box::new(EventDetails {

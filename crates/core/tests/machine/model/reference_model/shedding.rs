@@ -3,7 +3,7 @@
 
 use brama_core::circuit::StateName;
 use brama_core::controller::decision::Shed;
-use brama_core::event::{Cause, EventDetails, EventKind, EventSubkind, ShadowStates};
+use brama_core::event::{Cause, EventDetails, EventKind, ShadowStates};
 use brama_core::policy::EffectivePolicy;
 use brama_core::report::Outcome;
 use brama_core::status::condition::Condition;
@@ -141,10 +141,10 @@ impl ReferenceModel {
             }
         }
         match before {
-            None => self.record_shedding(at, EventSubkind::SheddingStarted, shed.shedding),
+            None => self.record_shedding(at, EventKind::SheddingStarted, shed.shedding),
             Some(before) if stops || before.cause != shed.shedding.cause => {
                 self.reached.push("a stop or another cause has an event");
-                self.record_shedding(at, EventSubkind::SheddingChanged, shed.shedding);
+                self.record_shedding(at, EventKind::SheddingChanged, shed.shedding);
             }
             Some(_) => self.reached.push("another share has no event"),
         }
@@ -154,15 +154,15 @@ impl ReferenceModel {
     pub(super) fn record_end_of_shedding(&mut self, at: usize, ended: Option<Shed>) {
         if let Some(mut ended) = ended.filter(|_| self.circuits[at].status.state == StateName::Closed) {
             ended.shedding.share_ppm = ALL_CALLS;
-            self.record_shedding(at, EventSubkind::SheddingEnded, ended.shedding);
+            self.record_shedding(at, EventKind::SheddingEnded, ended.shedding);
         }
     }
 
-    fn record_shedding(&mut self, at: usize, subkind: EventSubkind, shedding: Shedding) {
+    fn record_shedding(&mut self, at: usize, kind: EventKind, shedding: Shedding) {
         let circuit = &self.circuits[at];
         let fails = (circuit.status.last_failure_at).is_some_and(|at| at.ms_until(self.now) <= 5000);
-        let (cause, reason) = match subkind {
-            EventSubkind::SheddingEnded => (Cause::Expiry, None),
+        let (cause, reason) = match kind {
+            EventKind::SheddingEnded => (Cause::Expiry, None),
             _ if self.has_level_11 && shedding.cause == SheddingCause::Overload && !fails => {
                 (Cause::Threshold, None)
             }
@@ -177,8 +177,8 @@ impl ReferenceModel {
             }),
             ..EventDetails::default()
         };
-        self.record(at, EventKind::Configured, cause, |event| {
-            (event.subkind, event.reason) = (Some(subkind), reason);
+        self.record(at, kind, cause, |event| {
+            event.reason = reason;
             event.details = Some(Box::new(details));
         });
     }

@@ -16,7 +16,6 @@ use tokio::task::JoinSet;
 use tonic::Status;
 use tonic::codegen::Service as _;
 
-use brama_proto::VOCABULARY as NEWEST_VOCABULARY;
 use brama_proto::json::{MessageType, Repairs};
 use brama_proto::reason::ErrorReason;
 use brama_raft::Replica;
@@ -27,7 +26,7 @@ use brama_server::{blocking, cost};
 
 use super::failure::Failure;
 use super::request::RequestJson;
-use super::route::{Route, VOCABULARY};
+use super::route::Route;
 use super::{body, idempotency, policy_files, stream};
 use crate::access::AccessControl;
 use crate::api::http::guard::Guard;
@@ -144,10 +143,6 @@ impl Calls {
         json.add_query(route, parts.uri.query().unwrap_or_default())?;
         if route.is_stream() && !route.is_file() {
             json.resume(route, &parts.headers);
-        }
-        if route.method.input().get_field_by_name(VOCABULARY).is_some() {
-            json.fields
-                .insert(VOCABULARY.to_owned(), NEWEST_VOCABULARY.into());
         }
         if let Some(key) = parts.headers.get(idempotency::HEADER) {
             let session = idempotency::session(&self.replica, route, key, &parts.uri, &body)?;

@@ -13,9 +13,6 @@ use serde::Deserialize;
 
 use brama_proto::json::{HTTP_RULES, MessageType, POOL};
 
-/// JSON has a name for each type of event, so every client can read the newest ones. The field is
-/// always set to the newest value.
-pub(super) const VOCABULARY: &str = "vocabulary";
 /// The field that makes a report exactly-once.
 pub(super) const SESSION: &str = "session";
 /// The fields of a selector that streams refuse.
@@ -201,7 +198,7 @@ impl Route {
         }
         let is_elsewhere = |field: &FieldDescriptor| {
             let name = field.name();
-            in_paths.contains(&name) || name == VOCABULARY || Some(name) == body
+            in_paths.contains(&name) || Some(name) == body
         };
         let rest: Vec<_> = input.fields().filter(|field| !is_elsewhere(field)).collect();
         if body != Some("*") {

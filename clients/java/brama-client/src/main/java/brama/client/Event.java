@@ -23,7 +23,8 @@ public record Event(
   }
 
   /**
-   * Returns what tells newer events of one type apart, such as {@code suspension_started}, or null.
+   * Returns the name of a newer type, such as {@code suspension_started}, or null. A cluster below
+   * feature level 15 gives these events the type {@code configured}.
    */
   public @Nullable String subtype() {
     return data.get("subtype") instanceof String subtype ? subtype : null;

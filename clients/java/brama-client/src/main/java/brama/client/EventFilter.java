@@ -9,7 +9,7 @@ import org.jspecify.annotations.Nullable;
  *
  * @param circuits the circuits
  * @param scopes the scopes
- * @param types such as {@code circuit_opened}, {@code condition_change}, or a {@link Event#subtype}
+ * @param types such as {@code circuit_opened}, or the group {@code condition_change}
  * @param after the cursor of the last event that the program has; null to begin now
  */
 public record EventFilter(
