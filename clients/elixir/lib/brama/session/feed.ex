@@ -24,7 +24,8 @@ defmodule Brama.Session.Feed do
   def start_link(_) do
     Cluster.put(feed_by: Clock.deadline(Settings.get().acquire_timeout))
 
-    Task.start_link(__MODULE__, :run, [%{from: [], node: 0, failures: 0, until: nil}])
+    state = %{from: [], node: 0, failures: 0, until: nil, wanted: @wanted}
+    Task.start_link(__MODULE__, :run, [state])
   end
 
   @doc "Waits for the first cursor, but only in the first `acquire_timeout` of the application."
@@ -40,7 +41,7 @@ defmodule Brama.Session.Feed do
 
   @spec run(map()) :: no_return()
   def run(state) do
-    query = URI.encode_query(state.from ++ for(type <- @wanted, do: {:events, type}))
+    query = URI.encode_query(state.from ++ for(type <- state.wanted, do: {:events, type}))
 
     state = %{state | until: Clock.deadline(@first_message)}
 
@@ -55,12 +56,19 @@ defmodule Brama.Session.Feed do
 
     Cluster.put(feed_live: false)
 
-    if error.reason in ["EVENTS_COMPACTED", "CURSOR_FOREIGN"] do
-      Log.warning("subscribers may have missed events: #{error.message}")
-      run(%{state | from: [from: "oldest"]})
-    else
-      Requests.back_off(error, state.failures + 1)
-      run(%{state | node: state.node + 1, failures: state.failures + 1})
+    cond do
+      error.reason in ["EVENTS_COMPACTED", "CURSOR_FOREIGN"] ->
+        Log.warning("subscribers may have missed events: #{error.message}")
+        run(%{state | from: [from: "oldest"]})
+
+      # A node of 0.14.0 refuses the types that it does not know. Its upgrade ends the stream, and
+      # the next attempt asks for all types again.
+      error.status == 400 and state.wanted == @wanted ->
+        run(%{state | wanted: @wanted -- [:unanswered_started, :unanswered_ended]})
+
+      true ->
+        Requests.back_off(error, state.failures + 1)
+        run(%{state | node: state.node + 1, failures: state.failures + 1, wanted: @wanted})
     end
   end
 
