@@ -143,7 +143,7 @@ fn the_pinned_state_has_every_part() {
         ("doubts", "excused: [(300, Some("),
         ("grace", "is_long: true, has_success: true"),
         ("wait", "wait: Some("),
-        ("wait", "witnesses: [301]"),
+        ("wait", "recent_clients: [301]"),
         ("wait", "Caller { client: 302"),
         ("wait", "stopped: {300: Stop {"),
         ("lifted", "lifted: {300: Stop {"),
