@@ -95,8 +95,8 @@ def _limited_view(view: bytes, limit: Json) -> bytes:
     shedding = _doubles(share) + _field(2, _BYTES, b"overload") + _field(3, _BYTES, _REASON.encode())
     view += _field(_SHEDDING, _BYTES, shedding)
     if rejection := limit.get("rejection"):
-        fields = b"".join(_field(n, _VARINT, _varint(rejection.get(name, 0))) for name, n in _RETRY.items())
-        view += _field(_REJECTION, _BYTES, fields + _field(3, _BYTES, rejection["reason"].encode()))
+        retry = b"".join(_field(n, _VARINT, _varint(rejection.get(name, 0))) for name, n in _RETRY.items())
+        view += _field(_REJECTION, _BYTES, retry + _field(3, _BYTES, rejection["reason"].encode()))
     numbers = _doubles(limit["running"], limit["rate"], limit["share"])
     numbers += _field(4, _VARINT, _varint(limit["max_call_ms"]))
     return view if "only_shedding" in limit else view + _field(_LIMIT, _BYTES, numbers)
