@@ -54,7 +54,6 @@ fn commands() -> [(&'static str, Selector, BulkAction); 9] {
     let configure = || BulkAction::Configure {
         set: Box::new(Policy::new().max_attempts(3)),
         clear: Vec::new(),
-        clear_added: Vec::new(),
     };
     let all = Selector::default;
     let by_metadata = |key: &str, pattern: &str, conditions: usize| Selector {

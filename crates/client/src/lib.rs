@@ -93,8 +93,8 @@ pub use brama_core::event::{
 };
 pub use brama_core::layers::profile::{Profile, ProfileStatus};
 pub use brama_core::policy::{
-    AddedOption, ClassRule, ClassRules, EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions,
-    InheritedOptions, Origin, Policy, PolicyChange, PolicyOption, Window,
+    ClassRule, ClassRules, EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions, InheritedOptions, Origin,
+    Policy, PolicyChange, PolicyOption, Window,
 };
 pub use brama_core::report::meaning::{Finding, Meaning};
 pub use brama_core::report::{

@@ -24,7 +24,8 @@ use crate::layers::deployment::{Claim, Process};
 use crate::layers::entries::Apply;
 use crate::layers::profile::Profile;
 use crate::limits::{Limits, NewLimits};
-use crate::policy::{AddedOption, Expiry, GlobalOptions, Policy, PolicyOption};
+use crate::policy::encoding::StoredConfigure;
+use crate::policy::{Expiry, GlobalOptions, Policy, PolicyOption};
 use crate::report::{ReportDetails, Summary};
 use crate::status::mode::Mode;
 use crate::types::ids::{CircuitName, Name};
@@ -209,21 +210,24 @@ impl Command {
         own.max(self.needs_to_clear())
     }
 
-    /// Older nodes cannot decode the name of a newer option. Below level 3, the list is left out.
+    /// Older nodes cannot decode the name of a newer option. Below level 3, those are left out.
     pub(crate) fn needs_to_clear(&self) -> FeatureLevel {
-        let levels = self.cleared_options().iter().map(|option| option.level());
+        let levels = self
+            .cleared_options()
+            .iter()
+            .filter_map(|option| Some(option.spec()?.level));
         levels
             .filter(|level| *level > FeatureLevel::THIRD)
             .max()
             .unwrap_or(FeatureLevel::FIRST)
     }
 
-    /// The added options that the command clears.
-    fn cleared_options(&self) -> &[AddedOption] {
+    /// The options that the command clears.
+    fn cleared_options(&self) -> &[PolicyOption] {
         match self {
-            Self::Configure(configure) => &configure.clear_added,
+            Self::Configure(configure) => &configure.clear,
             Self::Bulk(bulk) => match &bulk.action {
-                BulkAction::Configure { clear_added, .. } => clear_added,
+                BulkAction::Configure { clear, .. } => clear,
                 _ => &[],
             },
             _ => &[],
@@ -335,8 +339,8 @@ pub struct Register {
     pub metadata: Metadata,
     /// What to do if the name is registered already.
     pub if_exists: IfExists,
-    /// Whether the client knows the options in [`AddedOption`]. If not, [`IfExists::Update`] leaves
-    /// them as they are.
+    /// Whether the client knows the options of feature level 3 and later. If not,
+    /// [`IfExists::Update`] leaves them as they are.
     #[serde(with = "crate::feature_level::since_3_or_left_out")]
     pub knows_added_options: bool,
     /// Who sent the request.
@@ -402,6 +406,7 @@ impl Register {
 
 /// See [`Command::Configure`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(into = "StoredConfigure", try_from = "StoredConfigure")]
 pub struct Configure {
     /// The circuit. `None`: the runtime global policy and options.
     pub name: Option<CircuitName>,
@@ -411,28 +416,17 @@ pub struct Configure {
     pub clear: Vec<PolicyOption>,
     /// Only allowed without a name.
     pub global: GlobalOptions,
-    /// More options to inherit again.
-    #[serde(with = "crate::feature_level::since_3_or_left_out")]
-    pub clear_added: Vec<AddedOption>,
     /// Who sent the request.
-    #[serde(with = "crate::feature_level::since_3_or_left_out")]
     pub caller: Caller,
     /// Refuse the command unless [`EffectivePolicy::revision`](crate::policy::EffectivePolicy) is
     /// this one.
-    #[serde(with = "crate::feature_level::since_4")]
     pub if_revision: Option<u64>,
-    /// Inherit [`GlobalOptions::configured_inactive_threshold_ms`] again.
-    #[serde(with = "crate::feature_level::since_7_or_left_out")]
-    pub clear_configured_inactive_threshold: bool,
     /// Forget the service whose deployments the policy follows. Only allowed with a name. This is
     /// the flag `--release`, which means "let go", and has nothing to do with a version.
-    #[serde(with = "crate::feature_level::since_8")]
     pub release: bool,
     /// Clearing removes only values that were set by hand, and never one of the code.
-    #[serde(with = "crate::feature_level::since_9")]
     pub manual_only: bool,
     /// Stored in the event.
-    #[serde(with = "crate::feature_level::since_15_or_left_out")]
     pub reason: Option<Arc<str>>,
 }
 

@@ -48,7 +48,7 @@ impl FeatureLevel {
     pub const SECOND: Self = Self(2);
     /// Differences to the second level:
     ///
-    /// - The options of policies in [`AddedOption`](crate::policy::AddedOption).
+    /// - The options of policies from `window` to `honor_retry_after`.
     /// - Reports of slow calls, and of classes of failures.
     /// - [`EventDetails`](crate::event::EventDetails), and the events `reporter_suspect` and
     ///   `calls_reported`.

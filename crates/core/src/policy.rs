@@ -9,29 +9,32 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+// It comes first, because it defines a macro that other modules use.
+#[macro_use]
+mod table;
+
 pub mod built_in;
 mod change;
 mod class_rules;
 mod classes;
 mod effective;
+pub(crate) mod encoding;
 mod origin;
 pub mod relevance;
 mod setters;
 #[doc(hidden)]
 pub mod spec;
-mod table;
 mod warnings;
 
 pub(crate) use self::change::OptionSet;
 pub use self::change::PolicyChange;
 pub use self::class_rules::ClassRules;
 pub use self::classes::class_entry;
-pub use self::effective::EffectivePolicy;
 pub(crate) use self::origin::inherited_options;
 pub use self::origin::{InheritedOptions, Origin};
 use self::spec::OptionSpec;
-pub use self::table::{AddedOption, PolicyOption};
-use self::table::{FIRST_OPTIONS, OPTIONS};
+use self::table::OPTIONS;
+pub use self::table::{EffectivePolicy, PolicyOption};
 
 use crate::feature_level::FeatureLevel;
 use crate::status::state::StateName;
@@ -213,15 +216,9 @@ impl Policy {
         expiry_options(self) != expiry_options(other)
     }
 
-    /// The options of the first release that are set, in the order of [`PolicyOption`]. See also
-    /// [`Policy::added_options`].
+    /// The options that are set, in the order of [`PolicyOption`].
     pub fn options(&self) -> Vec<PolicyOption> {
         OptionSet::of(self).options()
-    }
-
-    /// The other options that are set, in the order of [`AddedOption`].
-    pub fn added_options(&self) -> Vec<AddedOption> {
-        OptionSet::of(self).added_options()
     }
 
     /// The options that are set, each with the lowest feature level that has its value.
@@ -249,7 +246,7 @@ impl Policy {
     /// This policy, with all options of the first release as `first` has them: set or not. For
     /// clients that do not know the others.
     pub(crate) fn with_first_options_of(&self, first: &Self) -> Self {
-        let first_options = OptionSet((1 << FIRST_OPTIONS) - 1);
+        let first_options = OptionSet((1 << encoding::FIRST_ROWS) - 1);
         self.with(first_options.union(OptionSet::of(first)), first)
     }
 
@@ -286,17 +283,12 @@ impl Policy {
             *self = self.with(OptionSet(1 << option as usize), &Self::default());
         }
     }
-
-    /// [`Policy::clear`] for an added option.
-    pub fn clear_added(&mut self, option: AddedOption) {
-        *self = self.with(OptionSet(1 << option.row()), &Self::default());
-    }
 }
 
 impl GlobalOptions {
     /// The name of [`GlobalOptions::configured_inactive_threshold_ms`] in `clear` and in
-    /// configuration files. [`PolicyOption`] has the others.
-    pub const CONFIGURED_INACTIVE_THRESHOLD: &str = "configured_inactive_threshold";
+    /// configuration files.
+    pub const CONFIGURED_INACTIVE_THRESHOLD: &str = PolicyOption::ConfiguredInactiveThreshold.name();
 
     /// The lowest feature level at which the options can be stored.
     pub(crate) fn needs(&self) -> FeatureLevel {
@@ -331,6 +323,10 @@ impl GlobalOptions {
                 self.inactive_threshold_ms.is_some(),
             ),
             (PolicyOption::CleanupInterval, self.cleanup_interval_ms.is_some()),
+            (
+                PolicyOption::ConfiguredInactiveThreshold,
+                self.configured_inactive_threshold_ms.is_some(),
+            ),
         ];
         set.into_iter()
             .filter_map(|(option, is_set)| is_set.then_some(option))
@@ -341,6 +337,7 @@ impl GlobalOptions {
         match option {
             PolicyOption::InactiveThreshold => self.inactive_threshold_ms = None,
             PolicyOption::CleanupInterval => self.cleanup_interval_ms = None,
+            PolicyOption::ConfiguredInactiveThreshold => self.configured_inactive_threshold_ms = None,
             _ => {}
         }
     }

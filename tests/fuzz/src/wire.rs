@@ -9,7 +9,6 @@ use brama_core::command::reply::Reply;
 use brama_core::command::{Bootstrap, Caller, Configure, PutProfile, Register, RemoveProfile, SetMode};
 use brama_core::format::codec;
 use brama_core::layers::profile::ProfileStatus;
-use brama_core::policy::{AddedOption, PolicyOption};
 use brama_core::{Batch, ClusterTime, Command, FeatureLevel, Machine, Refusal};
 use brama_proto::{DESCRIPTORS, VOCABULARY, convert, internal, v1};
 use brama_raft::fuzzing as raft;
@@ -191,17 +190,13 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
                 set,
                 clear,
                 global,
-                clear_added,
                 caller,
                 if_revision,
-                clear_configured_inactive_threshold,
                 release,
                 manual_only,
                 reason,
             } = &**configure;
-            let mut clear = option_names(clear, clear_added);
-            let threshold = brama_core::policy::GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD;
-            clear.extend(clear_configured_inactive_threshold.then(|| threshold.to_owned()));
+            let clear = brama_proto::convert::option_names(clear);
             let (actor, origin) = caller_texts(caller);
             let message = v1::ConfigureRequest {
                 name: name.as_ref().map(Into::into),
@@ -337,23 +332,13 @@ fn bulk_action(action: &BulkAction, manual_only: bool) -> Option<v1::bulk_reques
             mode: v1::Mode::from(*mode).into(),
             duration_ms: *duration_ms,
         }),
-        BulkAction::Configure {
-            set,
-            clear,
-            clear_added,
-        } => Action::Configure(v1::BulkConfigure {
+        BulkAction::Configure { set, clear } => Action::Configure(v1::BulkConfigure {
             policy: Some((&**set).into()),
-            clear: option_names(clear, clear_added),
+            clear: brama_proto::convert::option_names(clear),
             manual_only,
         }),
         _ => return None,
     })
-}
-
-fn option_names(first: &[PolicyOption], added: &[AddedOption]) -> Vec<String> {
-    let first = first.iter().map(|option| option.name());
-    let added = added.iter().map(|option| option.name());
-    first.chain(added).map(str::to_owned).collect()
 }
 
 /// Checks that a refusal names an existing field of the request.

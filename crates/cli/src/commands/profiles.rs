@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::SystemTime;
 
 use brama_core::FeatureLevel;
-use brama_core::policy::{AddedOption, Policy, PolicyOption};
+use brama_core::policy::{Policy, PolicyOption};
 use brama_proto::rpc::Idempotency;
 use brama_proto::{convert, v1};
 use clap::{Args, Subcommand};
@@ -180,7 +180,6 @@ struct ProfileChange<'a> {
     args: &'a SetProfile,
     policy: Policy,
     clear: Vec<PolicyOption>,
-    clear_added: Vec<AddedOption>,
 }
 
 impl<'a> ProfileChange<'a> {
@@ -190,12 +189,10 @@ impl<'a> ProfileChange<'a> {
             args,
             policy: to_core(Some(policy))?,
             clear: Vec::new(),
-            clear_added: Vec::new(),
         };
         for name in &args.clear {
-            match (PolicyOption::parse(name), AddedOption::parse(name)) {
-                (Some(option), _) if !option.is_global() => change.clear.push(option),
-                (_, Some(option)) => change.clear_added.push(option),
+            match PolicyOption::parse(name) {
+                Some(option) if !option.is_global() => change.clear.push(option),
                 _ if name == BASE || name == BINDINGS => {}
                 _ => {
                     let text = format!("--clear {name}: profiles have no such option");
@@ -210,7 +207,7 @@ impl<'a> ProfileChange<'a> {
 
     /// Whether the change sets or clears the option, or gives it to other circuits.
     fn affects(&self, option: &str) -> bool {
-        let set = convert::option_names(&self.policy.options(), &self.policy.added_options());
+        let set = convert::option_names(&self.policy.options());
         !self.args.bind.is_empty()
             || self.args.priority.is_some()
             || set.iter().chain(&self.args.clear).any(|name| name == option)
@@ -224,9 +221,6 @@ impl<'a> ProfileChange<'a> {
         let mut policy = to_core(current.policy)?.overlaid(&self.policy);
         for option in &self.clear {
             policy.clear(*option);
-        }
-        for option in &self.clear_added {
-            policy.clear_added(*option);
         }
         let mut bindings = current.bindings;
         if is_cleared(BINDINGS) {

@@ -1,7 +1,8 @@
 //! Reads and changes the policy of a circuit, or that of the cluster.
 
 use brama_core::CircuitName;
-use brama_core::policy::{AddedOption, EffectivePolicy, GlobalOptions, Policy};
+use brama_core::policy::{EffectivePolicy, GlobalOptions, PolicyOption};
+use brama_proto::convert::option_names;
 use brama_proto::v1;
 
 use crate::base::wire::from_proto;
@@ -13,19 +14,17 @@ use crate::types::origins;
 use crate::types::requests::{Config, Configure};
 
 impl Circuit {
-    /// Makes the circuit inherit these options again. For others use [`Circuit::configure`].
-    /// Returns the policy in effect, and whether anything changed.
+    /// Makes the circuit inherit these options again. Returns the policy in effect, and whether
+    /// anything changed.
     ///
     /// # Errors
     /// As [`Circuit::configure`].
     pub async fn inherit(
         &self,
-        options: impl IntoIterator<Item = AddedOption>,
+        options: impl IntoIterator<Item = PolicyOption>,
     ) -> Result<(EffectivePolicy, bool), Error> {
-        let names: Vec<_> = options.into_iter().map(AddedOption::name).collect();
-        let (name, set) = (Some(self.name()), Policy::default());
-        let config = self.client().send_config(name, &set, names.into_iter(), None);
-        config.await
+        let options = clearing(options);
+        self.client().set_config(Some(self.name()), options, None).await
     }
 
     /// As [`Circuit::configure`], if nobody has changed the policy of the circuit since it had this
@@ -39,27 +38,22 @@ impl Circuit {
         revision: u64,
         options: Configure,
     ) -> Result<(EffectivePolicy, bool), Error> {
-        let clear = options.clear.iter().map(|option| option.name());
-        let request = self
-            .client()
-            .config_request(Some(self.name()), &options.set, clear, None);
+        let request = self.client().config_request(Some(self.name()), &options, None);
         self.client().configure_if(revision, request).await
     }
 }
 
 impl Client {
     /// Removes these options from the cluster's default policy: the values in the configuration
-    /// file apply again, or the built-in ones. For others use [`Client::configure`].
+    /// file apply again, or the built-in ones.
     ///
     /// # Errors
     /// As [`Client::configure`].
     pub async fn inherit(
         &self,
-        options: impl IntoIterator<Item = AddedOption>,
+        options: impl IntoIterator<Item = PolicyOption>,
     ) -> Result<(EffectivePolicy, bool), Error> {
-        let names: Vec<_> = options.into_iter().map(AddedOption::name).collect();
-        let set = Policy::default();
-        self.send_config(None, &set, names.into_iter(), None).await
+        self.set_config(None, clearing(options), None).await
     }
 
     /// As [`Client::configure`], if nobody has changed the cluster's default policy since it had
@@ -73,8 +67,7 @@ impl Client {
         options: Configure,
         global: GlobalOptions,
     ) -> Result<(EffectivePolicy, bool), Error> {
-        let clear = options.clear.iter().map(|option| option.name());
-        let request = self.config_request(None, &options.set, clear, Some(global.into()));
+        let request = self.config_request(None, &options, Some(global.into()));
         self.configure_if(revision, request).await
     }
 
@@ -102,36 +95,21 @@ impl Client {
         options: Configure,
         global: Option<v1::GlobalOptions>,
     ) -> Result<(EffectivePolicy, bool), Error> {
-        let clear = options.clear.iter().map(|option| option.name());
-        self.send_config(name, &options.set, clear, global).await
-    }
-
-    /// As [`Client::set_config`]. `clear`: the names of options to inherit again.
-    async fn send_config(
-        &self,
-        name: Option<&CircuitName>,
-        set: &Policy,
-        clear: impl Iterator<Item = &'static str>,
-        global: Option<v1::GlobalOptions>,
-    ) -> Result<(EffectivePolicy, bool), Error> {
-        let request = self.config_request(name, set, clear, global);
-        let response = self.call(request).await?;
-        policy_notes::warn_of_hidden(&response.hidden);
-        Ok((from_proto::effective(response.policy)?, response.changed))
+        self.send_config(self.config_request(name, &options, global))
+            .await
     }
 
     fn config_request(
         &self,
         name: Option<&CircuitName>,
-        set: &Policy,
-        clear: impl Iterator<Item = &'static str>,
+        options: &Configure,
         global: Option<v1::GlobalOptions>,
     ) -> v1::ConfigureRequest {
         let (actor, origin) = self.caller();
         v1::ConfigureRequest {
             name: name.map(Into::into),
-            policy: Some(set.into()),
-            clear: clear.map(str::to_owned).collect(),
+            policy: Some((&options.set).into()),
+            clear: option_names(&options.clear),
             global,
             actor,
             origin,
@@ -151,8 +129,19 @@ impl Client {
             if_revision: Some(revision),
             ..request
         };
+        self.send_config(request).await
+    }
+
+    async fn send_config(&self, request: v1::ConfigureRequest) -> Result<(EffectivePolicy, bool), Error> {
         let response = self.call(request).await?;
         policy_notes::warn_of_hidden(&response.hidden);
         Ok((from_proto::effective(response.policy)?, response.changed))
+    }
+}
+
+fn clearing(options: impl IntoIterator<Item = PolicyOption>) -> Configure {
+    Configure {
+        clear: options.into_iter().collect(),
+        ..Configure::default()
     }
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use brama_client::testing::FakeCluster;
 use brama_client::{
-    AddedOption, CallError, Circuit, CircuitStatus, ClassRule, Classified, Client, EventKind, Expiry,
-    Failure, HttpStatus, NotMade, Policy, RuleKind, StateName, Window, circuit_breaker,
+    CallError, Circuit, CircuitStatus, ClassRule, Classified, Client, EventKind, Expiry, Failure, HttpStatus,
+    NotMade, Policy, PolicyOption, RuleKind, StateName, Window, circuit_breaker,
 };
 use tokio::time::Instant;
 use tower::{ServiceExt, service_fn};
@@ -498,14 +498,14 @@ async fn added_options_can_be_inherited_again() {
     let test = Test::start(policy).await;
     let (policy, changed) = test
         .circuit
-        .inherit([AddedOption::FailureRateThreshold])
+        .inherit([PolicyOption::FailureRateThreshold])
         .await
         .unwrap();
     assert_eq!(
         (policy.failure_rate_threshold, policy.max_attempts, changed),
         (0.0, 3, true)
     );
-    let (_, changed) = test.client.inherit([AddedOption::Window]).await.unwrap();
+    let (_, changed) = test.client.inherit([PolicyOption::Window]).await.unwrap();
     assert!(!changed);
 }
 

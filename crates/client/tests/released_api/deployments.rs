@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use brama_client::testing::FakeCluster;
 use brama_client::{
-    AddedOption, BulkAction, CallOutcome, Circuit, CircuitName, CircuitStatus, Client, ClientBuilder,
-    ClusterTime, Config, EffectivePolicy, EventDetails, EventSubkind, Failure, LayerValue, Mode, Name,
-    NotMade, OptionOrigin, Policy, PolicyChange, Reasons, ReportDetails, Shedding, SheddingCause, Trigger,
-    blocking, circuit_breaker,
+    BulkAction, CallOutcome, Circuit, CircuitName, CircuitStatus, Client, ClientBuilder, ClusterTime, Config,
+    EffectivePolicy, EventDetails, EventSubkind, Failure, LayerValue, Mode, Name, NotMade, OptionOrigin,
+    Policy, PolicyChange, PolicyOption, Reasons, ReportDetails, Shedding, SheddingCause, Trigger, blocking,
+    circuit_breaker,
 };
 
 #[test]
@@ -26,7 +26,7 @@ fn options_and_settings() {
         ..Policy::default()
     };
     assert_eq!(Policy::new().adaptive(true), adaptive);
-    assert_eq!(AddedOption::Adaptive.field(), "adaptive");
+    assert_eq!(PolicyOption::Adaptive.field(), "adaptive");
     let _: fn(EffectivePolicy) -> (bool, Option<u64>) = |policy| (policy.adaptive, policy.own_pause_ms());
     let _: BulkAction = BulkAction::Unregister { force: true };
     let _: fn(&Client) -> Option<Arc<str>> = Client::last_error;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use brama_client::testing::FakeCluster;
 use brama_client::{
-    AddedOption, CallResults, CircuitMode, CircuitStatus, Client, ClientBuilder, ClusterTime, DecidingRule,
+    CallResults, CircuitMode, CircuitStatus, Client, ClientBuilder, ClusterTime, DecidingRule,
     EffectivePolicy, Event, EventDetails, GlobalOptions, Incident, Kept, Name, Order, Policy, PolicyChange,
-    Registered, ReplacedMode, ReportDetails, Sample, Summary, Trigger, Window,
+    PolicyOption, Registered, ReplacedMode, ReportDetails, Sample, Summary, Trigger, Window,
 };
 
 #[test]
@@ -27,7 +27,7 @@ fn options_and_settings() {
         Policy::new().max_attempts(3).overlaid(&short),
         short.clone().max_attempts(3)
     );
-    assert_eq!(AddedOption::RampDuration.field(), "ramp_duration_ms");
+    assert_eq!(PolicyOption::RampDuration.field(), "ramp_duration_ms");
     let _: fn(&EffectivePolicy) -> Policy = EffectivePolicy::to_policy;
     let _: fn(&EffectivePolicy) -> Vec<String> = EffectivePolicy::warnings;
     let _: fn(Registered) -> Option<(Policy, bool)> = |registered| {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use brama_client::{
-    AddedOption, CircuitStatus, ClientName, EffectivePolicy, EventDetails, Load, Policy, Rejection,
+    CircuitStatus, ClientName, EffectivePolicy, EventDetails, Load, Policy, PolicyOption, Rejection,
     RejectionCause, ReportDetails, RunningLimit,
 };
 
@@ -14,7 +14,7 @@ fn a_window_for_each_client() {
         ..Policy::default()
     };
     assert_eq!(Policy::new().window_per_client(true), policy);
-    assert_eq!(AddedOption::WindowPerClient.field(), "window_per_client");
+    assert_eq!(PolicyOption::WindowPerClient.field(), "window_per_client");
     let _: bool = EffectivePolicy::default().window_per_client;
     let _: Policy = EffectivePolicy::default().all_values();
     let _: bool = policy.sets_open_periods();
@@ -59,6 +59,6 @@ fn background_services() {
         ..Policy::default()
     };
     assert_eq!(Policy::new().background_services(["reindex"]), policy);
-    assert_eq!(AddedOption::BackgroundServices.field(), "background_services");
+    assert_eq!(PolicyOption::BackgroundServices.field(), "background_services");
     assert!(EffectivePolicy::default().background_services.is_empty());
 }

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use brama_client::testing::{FakeCluster, with_client, with_client_blocking};
 use brama_client::{
-    AddedOption, Bulk, BulkAction, BulkResult, CallError, Caller, CircuitMode, CircuitStatus, ClassRule,
-    ClassRules, Classified, Client, ClientBuilder, ClusterTime, Configure, DecidingRule, EffectivePolicy,
-    Elapsed, Error, EventDetails, EventSubkind, Failure, GlobalOptions, HttpStatus, HttpStatusAndHeaders,
-    HttpStatusBy, InheritedOptions, Item, ModeChange, ModeStatus, Name, NotMade, Origin, Outcome,
-    OwnedPermit, Pattern, Permit, Policy, Preview, Profile, ProfileStatus, Rejection, ReportDetails,
-    RuleKind, Sample, Selector, ShadowStates, StateName, Subscription, Summary, UnderlyingState, Watch,
-    Window, WindowFigures, WithinError, blocking, installed,
+    Bulk, BulkAction, BulkResult, CallError, Caller, CircuitMode, CircuitStatus, ClassRule, ClassRules,
+    Classified, Client, ClientBuilder, ClusterTime, Configure, DecidingRule, EffectivePolicy, Elapsed, Error,
+    EventDetails, EventSubkind, Failure, GlobalOptions, HttpStatus, HttpStatusAndHeaders, HttpStatusBy,
+    InheritedOptions, Item, ModeChange, ModeStatus, Name, NotMade, Origin, Outcome, OwnedPermit, Pattern,
+    Permit, Policy, PolicyOption, Preview, Profile, ProfileStatus, Rejection, ReportDetails, RuleKind,
+    Sample, Selector, ShadowStates, StateName, Subscription, Summary, UnderlyingState, Watch, Window,
+    WindowFigures, WithinError, blocking, installed,
 };
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -59,9 +59,9 @@ fn options_and_settings() {
         ..Policy::default()
     };
     assert_eq!(policy(), fields);
-    assert_eq!(fields.added_options(), AddedOption::ALL[..16]);
+    assert_eq!(fields.options(), PolicyOption::ALL[9..25]);
     assert_eq!(
-        AddedOption::parse("window").map(AddedOption::name),
+        PolicyOption::parse("window").map(PolicyOption::name),
         Some("window")
     );
     assert_eq!(
@@ -287,15 +287,18 @@ async fn modes_profiles_and_bulk_commands() {
         ("banks", &profile, revision)
     );
     let (policy, changed): (EffectivePolicy, bool) =
-        circuit.inherit([AddedOption::MinimumCalls]).await.unwrap();
+        circuit.inherit([PolicyOption::MinimumCalls]).await.unwrap();
     assert_eq!(
         (policy.minimum_calls, policy.profile.as_deref(), changed),
         (7, Some("banks"), true)
     );
-    let InheritedOptions { origin, added, .. } = &policy.inherited[0];
+    let InheritedOptions { origin, options, .. } = &policy.inherited[0];
     assert_eq!(
-        (origin, &added[..]),
-        (&Origin::Profile("banks".into()), &[AddedOption::MinimumCalls][..])
+        (origin, &options[..]),
+        (
+            &Origin::Profile("banks".into()),
+            &[PolicyOption::MinimumCalls][..]
+        )
     );
     assert!(
         circuit
@@ -310,6 +313,6 @@ async fn modes_profiles_and_bulk_commands() {
             .unwrap()
             .1
     );
-    assert!(!client.inherit([AddedOption::Window]).await.unwrap().1);
+    assert!(!client.inherit([PolicyOption::Window]).await.unwrap().1);
     assert!(client.remove_profile("banks", Some(revision)).await.unwrap());
 }

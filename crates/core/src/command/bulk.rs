@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::query::CircuitStatus;
-use crate::policy::{AddedOption, Expiry, Policy, PolicyOption};
+use crate::policy::{Expiry, Policy, PolicyOption};
 use crate::selector::Selector;
 use crate::status::mode::Mode;
 use crate::types::caller::Caller;
@@ -60,9 +60,8 @@ pub enum BulkAction {
         /// Options to set. The others keep their values.
         set: Box<Policy>,
         /// Options to inherit again.
+        #[serde(with = "crate::policy::encoding")]
         clear: Vec<PolicyOption>,
-        /// More options to inherit again.
-        clear_added: Vec<AddedOption>,
     },
     /// Removes the circuit. Needs feature level 8.
     Unregister {

@@ -46,8 +46,8 @@ use crate::feature_level::{self, FeatureLevel};
 use crate::layers::profile::Profile;
 use crate::limits::Limits;
 use crate::policy::{
-    AddedOption, ClassRule, EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions, InheritedOptions, Origin,
-    Policy, PolicyOption, Window,
+    ClassRule, EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions, InheritedOptions, Origin, Policy,
+    PolicyOption, Window,
 };
 use crate::report::{ReportDetails, Sample};
 use crate::selector::Selector;
@@ -256,7 +256,8 @@ fn lines(level: FeatureLevel) -> String {
         assert_eq!(decode_batch(&bytes).unwrap(), fourteenth::batch());
         add("batch", bytes, &());
         add("snapshot", fourteenth::snapshot(), &());
-        add("option", record(level, &fourteenth::OPTION), &fourteenth::OPTION);
+        let [_, later] = crate::policy::encoding::split(&[fourteenth::OPTION]);
+        add("option", record(level, &later[0]), &fourteenth::OPTION);
     }
     if level >= FeatureLevel::FIFTEENTH {
         let bytes = encode_batch(level, &fifteenth::batch());
@@ -319,9 +320,11 @@ fn every_variant_is_pinned() {
     check::<Due>([commands(newest), eleventh::batch().commands]);
     check::<Expiry>(commands(newest));
     check::<ExpiryStrategy>(commands(newest));
-    check::<PolicyOption>(commands(newest));
-    let options: [&dyn Debug; 2] = [&Vec::from_iter(with_ninth()), &fourteenth::OPTION];
-    check::<AddedOption>(options);
+    let options = format!("{:?} {:?}", Vec::from_iter(with_ninth()), fourteenth::OPTION);
+    for option in PolicyOption::ALL.map(|option| format!("{option:?}")) {
+        let mut words = options.split(|c: char| !c.is_alphanumeric());
+        assert!(words.any(|word| word == option), "{option} is not pinned");
+    }
     check::<crate::status::division::YieldCause>([fourteenth::batch()]);
     check::<Window>(commands(newest));
     check::<ClassRule>(commands(newest));
@@ -439,7 +442,6 @@ fn policy_3() -> Policy {
 fn effective(level: FeatureLevel, overrides: &Policy) -> EffectivePolicy {
     EffectivePolicy {
         own: overrides.options(),
-        own_added: overrides.added_options(),
         ..EffectivePolicy::resolve_values(level, &[overrides])
     }
 }
@@ -569,12 +571,14 @@ fn commands(level: FeatureLevel) -> Vec<Command> {
         Command::Configure(Box::new(Configure {
             name: None,
             set: Policy::default(),
-            clear: PolicyOption::ALL.to_vec(),
+            clear: [
+                &PolicyOption::ALL[..9],
+                &[PolicyOption::InactiveThreshold, PolicyOption::CleanupInterval],
+            ]
+            .concat(),
             global: GlobalOptions::default(),
-            clear_added: Vec::new(),
             caller: Default::default(),
             if_revision: None,
-            clear_configured_inactive_threshold: false,
             release: false,
             manual_only: false,
             reason: None,
@@ -584,10 +588,8 @@ fn commands(level: FeatureLevel) -> Vec<Command> {
             set: policy(),
             clear: Vec::new(),
             global: global(),
-            clear_added: Vec::new(),
             caller: Default::default(),
             if_revision: None,
-            clear_configured_inactive_threshold: false,
             release: false,
             manual_only: false,
             reason: None,
@@ -703,16 +705,14 @@ fn commands_5() -> Vec<Command> {
 /// What the third level added.
 fn commands_3(item: ReportItem) -> Vec<Command> {
     let mail = || name(None, "mail");
-    let configure = |set, clear_added| {
+    let configure = |set, clear| {
         Command::Configure(Box::new(Configure {
             name: Some(mail()),
             set,
-            clear: Vec::new(),
+            clear,
             global: GlobalOptions::default(),
-            clear_added,
             caller: caller(),
             if_revision: None,
-            clear_configured_inactive_threshold: false,
             release: false,
             manual_only: false,
             reason: None,
@@ -729,7 +729,7 @@ fn commands_3(item: ReportItem) -> Vec<Command> {
             is_restricted: false,
             registrant: Default::default(),
         })),
-        configure(Policy::default(), AddedOption::ALL[..16].to_vec()),
+        configure(Policy::default(), PolicyOption::ALL[9..25].to_vec()),
         configure(
             Policy {
                 window: Some(Window::Calls(100)),
@@ -808,7 +808,6 @@ fn commands_4() -> Vec<Command> {
         BulkAction::Configure {
             set: Box::new(policy_3()),
             clear: Vec::new(),
-            clear_added: Vec::new(),
         },
     ];
     let bulk = (300_u128..).zip(actions).map(|(id, action)| {
@@ -946,8 +945,7 @@ fn status_4() -> CircuitStatus {
     ];
     let inherited = origins.map(|origin| InheritedOptions {
         origin,
-        options: vec![PolicyOption::Expiry],
-        added: vec![AddedOption::RampMin],
+        options: vec![PolicyOption::Expiry, PolicyOption::RampMin],
     });
     CircuitStatus {
         policy: EffectivePolicy {

@@ -9,15 +9,8 @@ use crate::policy::{ClassRules, GlobalOptions, OptionSet, Policy, PolicyChange, 
 use crate::selector::Selector;
 use crate::types::ids::Name;
 
-/// The fields after the options of circuits.
-const OTHER_FIELDS: [&str; 6] = [
-    PolicyOption::InactiveThreshold.name(),
-    PolicyOption::CleanupInterval.name(),
-    GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD,
-    "base",
-    "bindings",
-    "priority",
-];
+/// The fields after the options, which only a profile has.
+const PROFILE_FIELDS: [&str; 3] = ["base", "bindings", "priority"];
 
 /// What a layer sets.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -52,14 +45,14 @@ pub enum FieldValue<'a> {
 impl Field {
     /// The options of circuits, then those of the cluster, then the fields of profiles.
     pub fn all() -> impl Iterator<Item = Self> {
-        (0..OPTIONS.len() + OTHER_FIELDS.len()).map(Self)
+        (0..PolicyOption::ALL.len() + PROFILE_FIELDS.len()).map(Self)
     }
 
     /// The name in files and in `clear`, e.g. `max_attempts`.
     pub fn name(self) -> &'static str {
-        match OPTIONS.get(self.0) {
-            Some(option) => option.name,
-            None => OTHER_FIELDS[self.0 - OPTIONS.len()],
+        match PolicyOption::ALL.get(self.0) {
+            Some(option) => option.name(),
+            None => PROFILE_FIELDS[self.0 - PolicyOption::ALL.len()],
         }
     }
 

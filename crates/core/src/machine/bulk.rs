@@ -244,13 +244,8 @@ impl Machine {
             BulkAction::SetMode { mode, duration_ms } => {
                 self.would_change_mode(id, *mode, *duration_ms, &bulk.reason)
             }
-            BulkAction::Configure {
-                set,
-                clear,
-                clear_added,
-            } => {
-                let Ok(layers) = self.configured_layers(circuit, set, clear, clear_added, bulk.manual_only)
-                else {
+            BulkAction::Configure { set, clear } => {
+                let Ok(layers) = self.configured_layers(circuit, set, clear, bulk.manual_only) else {
                     return Effect::Refused;
                 };
                 self.overrides(id) != layers.merged().policy
@@ -297,15 +292,10 @@ impl Machine {
                     self.change_mode(id, setting.clone(), Cause::Manual, reason.clone(), caller);
                 }
             }
-            BulkAction::Configure {
-                set,
-                clear,
-                clear_added,
-            } => {
+            BulkAction::Configure { set, clear } => {
                 for id in circuits {
                     if let Some(circuit) = self.circuits.get(id)
-                        && let Ok(layers) =
-                            self.configured_layers(circuit, set, clear, clear_added, bulk.manual_only)
+                        && let Ok(layers) = self.configured_layers(circuit, set, clear, bulk.manual_only)
                     {
                         self.set_by_hand(id, &layers, set, reason, caller);
                     }

@@ -9,7 +9,7 @@ use crate::command::reply::{Answer, Refusal, Reply};
 use crate::command::{Caller, Configure};
 use crate::event::{Cause, Event, EventDetails, EventKind};
 use crate::layers::{LayerChange, LayerKind, Layers, Settings, Target};
-use crate::policy::{AddedOption, EffectivePolicy, OptionSet, Policy, PolicyChange, PolicyOption};
+use crate::policy::{EffectivePolicy, OptionSet, Policy, PolicyChange, PolicyOption};
 use crate::types::ids::{CircuitId, CircuitName};
 
 impl Machine {
@@ -26,13 +26,8 @@ impl Machine {
         }
         let (id, circuit) = (self.require(name)?, self.find(name)?);
         check_revision(configure.if_revision, circuit.policy_revision())?;
-        let layers = self.configured_layers(
-            &circuit,
-            &configure.set,
-            &configure.clear,
-            &configure.clear_added,
-            configure.manual_only,
-        )?;
+        let layers =
+            self.configured_layers(&circuit, &configure.set, &configure.clear, configure.manual_only)?;
         let mut changed = self.set_by_hand(id, &layers, &configure.set, &configure.reason, &configure.caller);
         if configure.release {
             changed |= self.stop_following(id, &configure.caller);
@@ -54,25 +49,19 @@ impl Machine {
         circuit: &Circuit,
         set: &Policy,
         clear: &[PolicyOption],
-        clear_added: &[AddedOption],
         manual_only: bool,
     ) -> Result<Layers, Refusal> {
         let mut layers = self.layers_of_circuit(circuit);
         let earlier = layers.clone();
         let set = &*set.stored(self.state.feature_level, [&earlier.hand.policy]);
-        let cleared = Settings::from(apply_to(
-            &layers.code.policy,
-            &Policy::default(),
-            clear,
-            clear_added,
-        ));
+        let cleared = Settings::from(apply_to(&layers.code.policy, &Policy::default(), clear));
         layers.code = match self.state.feature_level.has_layers() {
             true if manual_only => layers.code,
             // `clear` removes an option of the code only if no other layer sets it.
             true => cleared.with(layers.above_code(), &layers.code),
             false => cleared,
         };
-        layers.hand.policy = apply_to(&layers.hand.policy, set, clear, clear_added);
+        layers.hand.policy = apply_to(&layers.hand.policy, set, clear);
         let before = circuit.overrides().cloned().unwrap_or_default();
         let profile = self.state.profiles.of(circuit);
         self.check_overrides(profile, &before, &to_check(&layers, set))?;
@@ -174,13 +163,10 @@ impl Machine {
         let level = self.state.feature_level;
         let hand = &mut layers.hand;
         let set = configure.set.stored(level, [&hand.policy]);
-        hand.policy = apply_to(&hand.policy, &set, &configure.clear, &configure.clear_added);
+        hand.policy = apply_to(&hand.policy, &set, &configure.clear);
         hand.global = hand.global.overlaid(&configure.global);
         for option in &configure.clear {
             hand.global.clear(*option);
-        }
-        if configure.clear_configured_inactive_threshold {
-            hand.global.configured_inactive_threshold_ms = None;
         }
         let checked = to_check(&layers, &configure.set);
         let inherited = self.state.inherited_policy(&checked);
@@ -289,13 +275,10 @@ fn to_check(layers: &Layers, set: &Policy) -> Policy {
 }
 
 /// The policy after a change.
-fn apply_to(policy: &Policy, set: &Policy, clear: &[PolicyOption], clear_added: &[AddedOption]) -> Policy {
+fn apply_to(policy: &Policy, set: &Policy, clear: &[PolicyOption]) -> Policy {
     let mut changed = policy.overlaid(set);
     for option in clear {
         changed.clear(*option);
-    }
-    for option in clear_added {
-        changed.clear_added(*option);
     }
     changed
 }

@@ -2,8 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::table::FIRST_OPTIONS;
-use super::{AddedOption, GlobalOptions, Policy, PolicyOption};
+use super::{GlobalOptions, Policy, PolicyOption};
 
 /// The options that a command has changed. An option that only one side has is inherited on the
 /// other.
@@ -66,11 +65,11 @@ pub(crate) struct OptionSet(pub(crate) u64);
 
 impl OptionSet {
     /// The only option whose values from several layers merge.
-    pub(crate) const CLASSES: Self = Self(1 << AddedOption::Classes.row());
+    pub(crate) const CLASSES: Self = Self(1 << PolicyOption::Classes as usize);
 
     /// The options that most clients cannot state, so that their absence from a registration says
     /// nothing.
-    pub(crate) const OF_OPERATORS: Self = Self(1 << AddedOption::BackgroundServices.row());
+    pub(crate) const OF_OPERATORS: Self = Self(1 << PolicyOption::BackgroundServices as usize);
 
     /// The options for which a policy leaves nothing to lower layers.
     pub(crate) fn decided_by(policy: &Policy) -> Self {
@@ -89,16 +88,10 @@ impl OptionSet {
         self.0 >> row & 1 == 1
     }
 
-    /// Those of the options that are a [`PolicyOption`], in its order.
+    /// The options of circuits in this set, in the order of [`PolicyOption`].
     pub(crate) fn options(self) -> Vec<PolicyOption> {
-        let options = PolicyOption::ALL.into_iter().take(FIRST_OPTIONS);
-        options.filter(|option| self.contains(*option as usize)).collect()
-    }
-
-    /// Those of the options that are an [`AddedOption`], in its order.
-    pub(crate) fn added_options(self) -> Vec<AddedOption> {
-        let options = AddedOption::ALL.into_iter();
-        options.filter(|option| self.contains(option.row())).collect()
+        let is_member = |option: &PolicyOption| !option.is_global() && self.contains(*option as usize);
+        PolicyOption::ALL.into_iter().filter(is_member).collect()
     }
 
     pub(crate) fn is_empty(self) -> bool {

@@ -208,11 +208,6 @@ fn deserialize_lower<'de, D: Deserializer<'de>>(from: D) -> Result<Lower, D::Err
     deserialize_since(FeatureLevel::FOURTEENTH, from, || Lower::ReplacedByLevel)
 }
 
-/// Decodes the rules of an effective policy, which has no lower layer at any level.
-pub(super) fn deserialize_effective<'de, D: Deserializer<'de>>(from: D) -> Result<ClassRules, D::Error> {
-    super::table::stored::classes::deserialize(from).map(ClassRules::into_effective)
-}
-
 impl Deref for ClassRules {
     type Target = BTreeMap<Name, ClassRule>;
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::change::OptionSet;
-use super::{AddedOption, EffectivePolicy, Policy, PolicyOption};
+use super::{EffectivePolicy, Policy, PolicyOption};
 use crate::types::ids::Name;
 
 /// Where the value of an option comes from. The first that sets the option decides.
@@ -27,30 +27,21 @@ pub enum Origin {
 pub struct InheritedOptions {
     /// Neither [`Origin::Circuit`] nor [`Origin::BuiltIn`].
     pub origin: Origin,
-    /// In their order.
+    /// In the order of [`PolicyOption`].
+    #[serde(with = "super::encoding")]
     pub options: Vec<PolicyOption>,
-    /// In their order.
-    pub added: Vec<AddedOption>,
 }
 
 impl EffectivePolicy {
     /// Where the value of an option comes from. `option`: its name, e.g. `max_attempts`. `None`: no
     /// option of circuits has this name.
     pub fn origin(&self, option: &str) -> Option<Origin> {
-        let first = PolicyOption::parse(option).filter(|option| !option.is_global());
-        let added = AddedOption::parse(option);
-        if first.is_none() && added.is_none() {
-            return None;
-        }
-        let has = |options: &[PolicyOption], added_options: &[AddedOption]| {
-            first.is_some_and(|option| options.contains(&option))
-                || added.is_some_and(|option| added_options.contains(&option))
-        };
-        if has(&self.own, &self.own_added) {
+        let option = PolicyOption::parse(option).filter(|option| !option.is_global())?;
+        if self.own.contains(&option) {
             return Some(Origin::Circuit);
         }
         let mut inherited = self.inherited.iter();
-        let found = inherited.find(|inherited| has(&inherited.options, &inherited.added));
+        let found = inherited.find(|inherited| inherited.options.contains(&option));
         Some(found.map_or(Origin::BuiltIn, |inherited| inherited.origin.clone()))
     }
 }
@@ -70,7 +61,6 @@ pub(crate) fn inherited_options<'a>(
             found.push(InheritedOptions {
                 origin,
                 options: inherited.options(),
-                added: inherited.added_options(),
             });
         }
     }

@@ -6,6 +6,7 @@ use super::{ClassRules, Expiry, ExpiryStrategy, Policy, Services, Window};
 use crate::feature_level::FeatureLevel;
 use crate::status::state::StateName;
 
+pub use super::encoding::in_stored_order;
 pub use super::table::OPTIONS;
 
 /// An option of circuits.
@@ -109,77 +110,60 @@ values! {
     Services(Services),
 }
 
+/// The type of a field of `EffectivePolicy`. Without a built-in value, an option can stay unset.
+macro_rules! effective_type {
+    ($type:ty) => { Option<$type> };
+    ($type:ty, $built_in:expr) => { $type };
+}
+
 /// Expands the table. Policies are built without `..`, so a field without a row does not compile.
 macro_rules! options {
-    (
-        PolicyOption { $(
-            $(#[doc = $first_help:literal])+
-            $first:ident, $first_name:ident $(($first_argument:ty))?, $first_kind:expr,
-            $first_field:ident: $first_type:ty $(= $first_built_in:expr)?;
-        )* }
-        AddedOption { $(
-            $(#[doc = $help:literal])+
-            $added:ident, $name:ident $(($argument:ty))?, $kind:expr, $level:ident,
-            $field:ident: $type:ty = $built_in:expr;
-        )* }
-    ) => {
+    ($(
+        $(#[doc = $help:literal])+
+        $variant:ident, $name:ident $(($argument:ty))?, $kind:expr, $level:ident,
+        $field:ident: $type:ty $(= $built_in:expr)?;
+    )*) => {
         named_enum! {
-            /// The names of the options, for `clear` and for errors.
-            #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+            /// The names of the options, for `clear` and for errors. The options of circuits come
+            /// first, followed by those that only the cluster has.
+            #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+            #[non_exhaustive]
             pub enum PolicyOption {
                 $(
-                    #[doc = concat!("See [`field@Policy::", stringify!($first_field), "`].")]
-                    $first = stringify!($first_name),
+                    #[doc = concat!("See [`field@Policy::", stringify!($field), "`].")]
+                    $variant = stringify!($name),
                 )*
                 /// See [`super::GlobalOptions::inactive_threshold_ms`].
                 InactiveThreshold = "inactive_threshold",
                 /// See [`super::GlobalOptions::cleanup_interval_ms`].
                 CleanupInterval = "cleanup_interval",
+                /// See [`super::GlobalOptions::configured_inactive_threshold_ms`].
+                ConfiguredInactiveThreshold = "configured_inactive_threshold",
             }
         }
 
-        named_enum! {
-            /// The names of options that were added after the first release. Programs match on all
-            /// [`PolicyOption`]s, so new options are listed here. All of them exist for circuits.
-            #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-            #[non_exhaustive]
-            pub enum AddedOption {
-                $(
-                    #[doc = concat!("See [`field@Policy::", stringify!($field), "`].")]
-                    $added = stringify!($name),
-                )*
-            }
+        /// The effective value of every option. `initial_expiry_ms` and `max_expiry_ms` are `None`
+        /// if they are not set and the expiry is `never`.
+        #[derive(Clone, Debug, PartialEq)]
+        pub struct EffectivePolicy {
+            $(
+                #[doc = concat!("See [`field@Policy::", stringify!($field), "`].")]
+                pub $field: effective_type!($type $(, $built_in)?),
+            )*
+            /// The options that are set on the circuit itself, in the order of [`PolicyOption`].
+            pub own: Vec<PolicyOption>,
+            /// The profile of the circuit.
+            pub profile: Option<Name>,
+            /// Where the other options come from that are not built in. See
+            /// [`EffectivePolicy::origin`].
+            pub inherited: Vec<InheritedOptions>,
+            /// The revision of the event that last changed the options of the circuit itself, or of
+            /// the cluster. 0: they have not changed since it was registered or created, or since
+            /// the cluster has [`FeatureLevel::FOURTH`]. For
+            /// [`Configure::if_revision`](crate::command::Configure).
+            pub revision: u64,
         }
 
-        /// Encodings for [`EffectivePolicy`]. Below its level, an option is left out and reads as
-        /// its built-in value: it cannot be set then.
-        pub(super) mod stored {
-            $(pub(crate) mod $field {
-                use super::super::*;
-
-                pub(crate) fn serialize<S: Serializer>(value: &$type, to: S) -> Result<S::Ok, S::Error> {
-                    serialize_since(FeatureLevel::$level, value, to)
-                }
-
-                pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<$type, D::Error> {
-                    deserialize_since(FeatureLevel::$level, from, || $built_in)
-                }
-            })*
-        }
-
-        options! {
-            @all
-            $(PolicyOption::$first as usize, concat!($($first_help),+),
-                $first_name $(($first_argument))?, $first_kind, FIRST,
-                $first_field: $first_type $(= $first_built_in)?;)*
-            $(AddedOption::$added.row(), concat!($($help),+),
-                $name $(($argument))?, $kind, $level, $field: $type = $built_in;)*
-        }
-    };
-    (@all $(
-        $row:expr, $help:expr, $name:ident $(($argument:ty))?, $kind:expr, $level:ident,
-        $field:ident: $type:ty $(= $built_in:expr)?;
-    )*) => {
         /// Calls a macro with the field of each option.
         #[doc(hidden)]
         #[macro_export]
@@ -191,7 +175,7 @@ macro_rules! options {
         pub const OPTIONS: &[OptionSpec] = &[$(OptionSpec {
             name: stringify!($name),
             field: stringify!($field),
-            help: $help.trim_ascii(),
+            help: concat!($($help),+).trim_ascii(),
             kind: $kind,
             level: FeatureLevel::$level,
             path: concat!("policy.", stringify!($field)),
@@ -214,14 +198,14 @@ macro_rules! options {
             /// This policy, with these options as `other` has them: set or not.
             pub(crate) fn with(&self, options: OptionSet, other: &Self) -> Self {
                 let source = |row| if options.contains(row) { other } else { self };
-                Self { $($field: Clone::clone(&source($row).$field),)* }
+                Self { $($field: Clone::clone(&source(PolicyOption::$variant as usize).$field),)* }
             }
         }
 
         impl OptionSet {
             /// The options with different values.
             pub(crate) fn differing(a: &Policy, b: &Policy) -> Self {
-                Self(0 $(| u64::from(a.$field != b.$field) << $row)*)
+                Self(0 $(| u64::from(a.$field != b.$field) << PolicyOption::$variant as usize)*)
             }
         }
 
@@ -237,7 +221,6 @@ macro_rules! options {
                 Self {
                     $($field: policy.$field $(.unwrap_or($built_in))?,)*
                     own: Vec::new(),
-                    own_added: Vec::new(),
                     profile: None,
                     inherited: Vec::new(),
                     revision: 0,
@@ -247,4 +230,4 @@ macro_rules! options {
     };
 }
 
-pub(super) use options;
+pub(super) use {effective_type, options};

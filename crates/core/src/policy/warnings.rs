@@ -3,7 +3,7 @@
 
 use super::classes::looks_like_pattern;
 use super::relevance::{failure_matters, has_rate_rules};
-use super::{AddedOption, EffectivePolicy, Window, built_in};
+use super::{EffectivePolicy, PolicyOption, Window, built_in};
 
 impl EffectivePolicy {
     /// A sentence for each rule that can never be met as it is written. The texts can change.
@@ -26,15 +26,14 @@ impl EffectivePolicy {
                     "min_reporters {reporters} is never reached in a window of {calls} calls"
                 ));
             }
-            let is_set =
-                minimum != built_in::MINIMUM_CALLS || self.own_added.contains(&AddedOption::MinimumCalls);
+            let is_set = minimum != built_in::MINIMUM_CALLS || self.own.contains(&PolicyOption::MinimumCalls);
             if minimum > calls && has_rates && is_set {
                 warnings.push(format!("minimum_calls {minimum} is never reached in a window of {calls} calls: rates decide when it is full"));
             }
         }
         if self.slow_call_duration_ms == 0 {
             if self.slow_call_rate_threshold < built_in::SLOW_CALL_RATE_THRESHOLD
-                || self.own_added.contains(&AddedOption::SlowCallRateThreshold)
+                || self.own.contains(&PolicyOption::SlowCallRateThreshold)
             {
                 warnings
                     .push("slow_call_rate_threshold is never reached without slow_call_duration".to_owned());
@@ -51,7 +50,7 @@ impl EffectivePolicy {
             ));
         }
         // A profile or the cluster can name them for those of its circuits that are adaptive.
-        let names_services = self.own_added.contains(&AddedOption::BackgroundServices);
+        let names_services = self.own.contains(&PolicyOption::BackgroundServices);
         if names_services && !self.background_services.is_empty() && !self.adaptive {
             warnings.push(
                 "background_services needs adaptive: without it, there is no limit to divide".to_owned(),

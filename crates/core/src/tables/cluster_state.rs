@@ -117,7 +117,6 @@ impl ClusterState {
         let profile = circuit.and_then(|circuit| self.profiles.of(circuit));
         let mut policy = self.resolve_policy(profile, overrides);
         policy.own = overrides.options();
-        policy.own_added = overrides.added_options();
         if self.feature_level.has_policy_origins() {
             let with_bases = || self.profiles.with_bases(profile);
             let profiles =

@@ -47,15 +47,11 @@ impl Bulk {
             BulkAction::SetMode { mode, duration_ms } => {
                 check_mode(*mode, *duration_ms).map_err(|refusal| refusal.within("set_mode"))
             }
-            BulkAction::Configure {
-                set,
-                clear,
-                clear_added,
-            } => {
+            BulkAction::Configure { set, clear } => {
                 let checked = set
                     .validate()
                     .and_then(|()| check_clears_no_global(clear))
-                    .and_then(|()| check_clear(set, &GlobalOptions::default(), clear, clear_added));
+                    .and_then(|()| check_clear(set, &GlobalOptions::default(), clear));
                 checked.map_err(|refusal| refusal.within("configure"))
             }
         }

@@ -6,7 +6,7 @@ use crate::controller::decision::{Action, Decision, MAX_CLIENTS};
 use crate::controller::memory::MAX_VICTIMS;
 use crate::layers::deployment::MAX_RELEASES;
 use crate::limits::{Limits, MAX_CALLER_BYTES, MAX_EVICTION_CANDIDATES, MAX_FIRE};
-use crate::policy::{AddedOption, EffectivePolicy, GlobalOptions, Policy, PolicyOption};
+use crate::policy::{EffectivePolicy, GlobalOptions, Policy, PolicyOption, encoding};
 use crate::validation::check_reason;
 
 /// Checks the values of a command.
@@ -110,27 +110,7 @@ fn validate_configure(configure: &Configure) -> Result<(), Refusal> {
     } else if configure.release {
         return Err(Refusal::invalid("release", "needs the name of a circuit"));
     }
-    let is_set = configure.global.configured_inactive_threshold_ms.is_some();
-    if configure.clear_configured_inactive_threshold && (is_set || configure.name.is_some()) {
-        let why = if is_set {
-            "is also set"
-        } else {
-            "exists only for the cluster as a whole"
-        };
-        let problem = format!(
-            "names {}, which {why}",
-            GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD
-        );
-        return Err(Refusal::invalid("clear", problem));
-    }
-    let Configure {
-        set,
-        clear,
-        clear_added,
-        global,
-        ..
-    } = configure;
-    check_clear(set, global, clear, clear_added)
+    check_clear(&configure.set, &configure.global, &configure.clear)
 }
 
 /// Checks that no option is set and cleared.
@@ -138,18 +118,13 @@ pub(super) fn check_clear(
     set: &Policy,
     global: &GlobalOptions,
     clear: &[PolicyOption],
-    clear_added: &[AddedOption],
 ) -> Result<(), Refusal> {
-    if clear.len() > PolicyOption::ALL.len() || clear_added.len() > AddedOption::ALL.len() {
+    if !encoding::fits(clear) {
         return Err(Refusal::invalid("clear", "names more options than there are"));
     }
-    let (mut set, set_added) = (set.options(), set.added_options());
-    set.extend(global.options());
-    let also_set = clear.iter().find(|option| set.contains(option));
-    let added_also_set = clear_added.iter().find(|option| set_added.contains(option));
-    let also_set = also_set.map(|option| option.name());
-    if let Some(option) = also_set.or(added_also_set.map(|option| option.name())) {
-        let problem = format!("names {option}, which is also set");
+    let set = [set.options(), global.options()].concat();
+    if let Some(option) = clear.iter().find(|option| set.contains(option)) {
+        let problem = format!("names {}, which is also set", option.name());
         return Err(Refusal::invalid("clear", problem));
     }
     Ok(())

@@ -239,7 +239,6 @@ fn no_circuit_returns_with_the_old_value_while_an_undo_runs() {
                 ..Policy::default()
             }),
             clear: Vec::from_iter(max_attempts.is_none().then_some(PolicyOption::MaxAttempts)),
-            clear_added: Vec::new(),
         },
         ..force_open(id)
     };

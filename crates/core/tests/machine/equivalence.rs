@@ -274,7 +274,6 @@ fn action() -> impl Strategy<Value = BulkAction> {
                 ..Policy::default()
             }),
             clear: Vec::new(),
-            clear_added: Vec::new(),
         }),
     ]
 }

@@ -13,7 +13,7 @@ use brama_core::command::{
     RemoveProfile, ReportBatch, ReportItem, RevokeToken, SessionStamp, SetMode,
 };
 use brama_core::layers::profile::Profile;
-use brama_core::policy::{AddedOption, ClassRule, Expiry, ExpiryStrategy, Policy, Window};
+use brama_core::policy::{ClassRule, Expiry, ExpiryStrategy, Policy, PolicyOption, Window};
 use brama_core::report::{ReportDetails, Sample};
 use brama_core::selector::Selector;
 use brama_core::status::mode::Mode;
@@ -498,7 +498,7 @@ fn below_the_third_level_its_fields_change_nothing() {
                 register.caller = caller();
             }
             Command::Configure(configure) => {
-                configure.clear_added = AddedOption::ALL[..16].to_vec();
+                configure.clear.extend(&PolicyOption::ALL[9..25]);
                 configure.caller = caller();
             }
             Command::Report(batch) => {
@@ -550,42 +550,45 @@ fn below_the_eighth_level_its_fields_change_nothing() {
 fn below_the_third_level_its_options_are_refused() {
     let none = Policy::default;
     let options = [
-        (AddedOption::Window, none().window(Window::Calls(10))),
-        (AddedOption::MinimumCalls, none().minimum_calls(1)),
+        (PolicyOption::Window, none().window(Window::Calls(10))),
+        (PolicyOption::MinimumCalls, none().minimum_calls(1)),
         (
-            AddedOption::FailureRateThreshold,
+            PolicyOption::FailureRateThreshold,
             none().failure_rate_threshold(0.5),
         ),
         (
-            AddedOption::FailureCountThreshold,
+            PolicyOption::FailureCountThreshold,
             none().failure_count_threshold(1),
         ),
         (
-            AddedOption::SlowCallDuration,
+            PolicyOption::SlowCallDuration,
             none().slow_call_duration(Duration::from_secs(1)),
         ),
         (
-            AddedOption::SlowCallRateThreshold,
+            PolicyOption::SlowCallRateThreshold,
             none().slow_call_rate_threshold(0.5),
         ),
-        (AddedOption::SlowAsFailure, none().slow_as_failure(false)),
-        (AddedOption::MinReporters, none().min_reporters(1)),
-        (AddedOption::Classes, none().class("404", ClassRule::Ignored)),
-        (AddedOption::HalfOpenFailures, none().half_open_failures(1)),
+        (PolicyOption::SlowAsFailure, none().slow_as_failure(false)),
+        (PolicyOption::MinReporters, none().min_reporters(1)),
+        (PolicyOption::Classes, none().class("404", ClassRule::Ignored)),
+        (PolicyOption::HalfOpenFailures, none().half_open_failures(1)),
         (
-            AddedOption::HalfOpenTimeout,
+            PolicyOption::HalfOpenTimeout,
             none().half_open_timeout(Duration::ZERO),
         ),
         (
-            AddedOption::HalfOpenTimeoutTo,
+            PolicyOption::HalfOpenTimeoutTo,
             none().half_open_timeout_to(StateName::Open),
         ),
-        (AddedOption::RampDuration, none().ramp_duration(Duration::ZERO)),
-        (AddedOption::RampMin, none().ramp_min(0.5)),
-        (AddedOption::ExpiryJitter, none().expiry_jitter(0.0)),
-        (AddedOption::HonorRetryAfter, none().honor_retry_after(false)),
+        (PolicyOption::RampDuration, none().ramp_duration(Duration::ZERO)),
+        (PolicyOption::RampMin, none().ramp_min(0.5)),
+        (PolicyOption::ExpiryJitter, none().expiry_jitter(0.0)),
+        (PolicyOption::HonorRetryAfter, none().honor_retry_after(false)),
     ];
-    assert_eq!(options.clone().map(|(option, _)| option), AddedOption::ALL[..16]);
+    assert_eq!(
+        options.clone().map(|(option, _)| option),
+        PolicyOption::ALL[9..25]
+    );
     let mut slow = item("b", "S");
     slow.summary.slow = 1;
     let due = vec![Due::HalfOpen {

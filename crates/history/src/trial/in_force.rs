@@ -1,6 +1,6 @@
 //! The policy that a circuit has now, as the options that are set somewhere.
 
-use brama_core::policy::{AddedOption, ClassRules, Origin, Policy, PolicyOption};
+use brama_core::policy::{ClassRules, Origin, Policy, PolicyOption};
 use brama_core::status::mode::Mode;
 use brama_core::status::state::StateName;
 use brama_core::{CircuitName, FeatureLevel, Machine};
@@ -102,11 +102,6 @@ pub fn policy_in_force(machine: &Machine, name: &CircuitName) -> Policy {
     for option in PolicyOption::ALL {
         if is_built_in(option.name()) {
             policy.clear(option);
-        }
-    }
-    for option in AddedOption::ALL {
-        if is_built_in(option.name()) {
-            policy.clear_added(option);
         }
     }
     policy

@@ -6,6 +6,7 @@ use brama_core::command::bulk::{Bulk, BulkAction, KeptCounts};
 use brama_core::command::{Command, PutProfile, RemoveProfile, SetLimits, SetMode};
 use brama_core::layers::profile::{Profile, ProfileStatus};
 use brama_core::limits::NewLimits;
+use brama_core::policy::PolicyOption;
 use brama_core::selector::{Pattern, Selector};
 use brama_core::{Name, Refusal};
 use v1::bulk_request::Action;
@@ -97,12 +98,20 @@ fn bulk_action(message: Option<Action>) -> Result<BulkAction, Refusal> {
             duration_ms: set_mode.duration_ms,
         }),
         Some(Action::Configure(configure)) => {
-            let options = cleared_options(&configure.clear).map_err(within("configure"))?;
-            let (clear, clear_added) = options;
+            let clear = cleared_options(&configure.clear).map_err(within("configure"))?;
+            // The machine refuses all options of the cluster here, but this one could not even be
+            // written to the log.
+            let threshold = PolicyOption::ConfiguredInactiveThreshold;
+            if clear.contains(&threshold) {
+                let problem = format!(
+                    "names {}, which exists only for the cluster as a whole",
+                    threshold.name()
+                );
+                return Err(Refusal::invalid("configure.clear", problem));
+            }
             Ok(BulkAction::Configure {
                 set: Box::new(policy(configure.policy).map_err(within("configure"))?),
                 clear,
-                clear_added,
             })
         }
     }

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use brama_core::circuit::StateName;
 use brama_core::command::{Caller, Command, Configure, IfExists, PermitId, Register};
 use brama_core::limits::{MAX_CALLER_BYTES, MAX_REASON_BYTES};
-use brama_core::policy::{AddedOption, GlobalOptions, PolicyOption};
+use brama_core::policy::PolicyOption;
+use brama_core::policy::spec::in_stored_order;
 use brama_core::types::text::cut;
 use brama_core::{CircuitName, Metadata, Refusal};
 
@@ -118,11 +119,7 @@ pub fn configure(message: v1::ConfigureRequest) -> Result<Command, Refusal> {
         .as_ref()
         .map(|name| circuit_name(Some(name)))
         .transpose()?;
-    let (threshold, others): (Vec<_>, Vec<_>) = message
-        .clear
-        .into_iter()
-        .partition(|option| option == GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD);
-    let (clear, clear_added) = cleared_options(&others)?;
+    let clear = cleared_options(&message.clear)?;
     let global = global_options(message.global.unwrap_or_default());
     global.validate()?;
     Ok(Command::Configure(Box::new(Configure {
@@ -130,10 +127,8 @@ pub fn configure(message: v1::ConfigureRequest) -> Result<Command, Refusal> {
         set: policy(message.policy)?,
         clear,
         global,
-        clear_added,
         caller: caller(message.actor, message.origin),
         if_revision: message.if_revision,
-        clear_configured_inactive_threshold: !threshold.is_empty(),
         release: message.release,
         manual_only: message.manual_only,
         reason: reason(message.reason),
@@ -141,24 +136,14 @@ pub fn configure(message: v1::ConfigureRequest) -> Result<Command, Refusal> {
 }
 
 /// Finds the options in `clear`.
-pub(super) fn cleared_options(names: &[String]) -> Result<(Vec<PolicyOption>, Vec<AddedOption>), Refusal> {
-    let (mut clear, mut clear_added) = (Vec::new(), Vec::new());
-    for option in names {
-        match (PolicyOption::parse(option), AddedOption::parse(option)) {
-            (Some(option), _) => clear.push(option),
-            (None, Some(option)) => clear_added.push(option),
-            (None, None) => return Err(unknown_option(option)),
-        }
-    }
-    Ok((clear, clear_added))
+pub(super) fn cleared_options(names: &[String]) -> Result<Vec<PolicyOption>, Refusal> {
+    let parse = |name: &String| PolicyOption::parse(name).ok_or_else(|| unknown_option(name));
+    let options: Vec<_> = names.iter().map(parse).collect::<Result<_, _>>()?;
+    Ok(in_stored_order(&options))
 }
 
 fn unknown_option(name: &str) -> Refusal {
-    let first = PolicyOption::ALL.into_iter().map(PolicyOption::name);
-    let known: Vec<_> = first
-        .chain(AddedOption::ALL.into_iter().map(AddedOption::name))
-        .collect();
-    let known = known.join(", ");
+    let known = PolicyOption::ALL.map(PolicyOption::name).join(", ");
     Refusal::invalid(
         "clear",
         format!("names {name:?}, which is not an option; available: {known}"),

@@ -2,7 +2,7 @@
 
 use brama_core::command::reply::Kept;
 use brama_core::policy::{
-    AddedOption, EffectivePolicy, GlobalOptions, InheritedOptions, Origin, Policy, PolicyChange, PolicyOption,
+    EffectivePolicy, GlobalOptions, InheritedOptions, Origin, Policy, PolicyChange, PolicyOption,
 };
 use brama_core::{Name, Refusal, with_option_fields};
 
@@ -39,8 +39,7 @@ pub fn effective_policy(message: v1::EffectivePolicy) -> Result<EffectivePolicy,
         ($($field:ident)*) => {
             EffectivePolicy {
                 $($field: EffectiveValue::from_message(message.$field),)*
-                own: first_options_of(&message.own),
-                own_added: added_options_of(&message.own),
+                own: options_of(&message.own),
                 profile: message.profile.map(Name::new),
                 inherited: message.inherited.iter().filter_map(inherited_options).collect(),
                 revision: message.revision,
@@ -50,13 +49,8 @@ pub fn effective_policy(message: v1::EffectivePolicy) -> Result<EffectivePolicy,
     Ok(with_option_fields!(convert))
 }
 
-fn first_options_of(names: &[String]) -> Vec<PolicyOption> {
+fn options_of(names: &[String]) -> Vec<PolicyOption> {
     let options = names.iter().map(|name| PolicyOption::parse(name));
-    options.flatten().collect()
-}
-
-fn added_options_of(names: &[String]) -> Vec<AddedOption> {
-    let options = names.iter().map(|name| AddedOption::parse(name));
     options.flatten().collect()
 }
 
@@ -69,8 +63,7 @@ fn inherited_options(message: &v1::InheritedOptions) -> Option<InheritedOptions>
     };
     Some(InheritedOptions {
         origin,
-        options: first_options_of(&message.options),
-        added: added_options_of(&message.options),
+        options: options_of(&message.options),
     })
 }
 
@@ -86,16 +79,14 @@ impl From<&InheritedOptions> for v1::InheritedOptions {
         Self {
             source: source.into(),
             profile,
-            options: option_names(&inherited.options, &inherited.added),
+            options: option_names(&inherited.options),
         }
     }
 }
 
 /// The names of options, as `clear` takes them.
-pub fn option_names(first: &[PolicyOption], added: &[AddedOption]) -> Vec<String> {
-    let first = first.iter().map(|option| option.name());
-    let added = added.iter().map(|option| option.name());
-    first.chain(added).map(str::to_owned).collect()
+pub fn option_names(options: &[PolicyOption]) -> Vec<String> {
+    options.iter().map(|option| option.name().to_owned()).collect()
 }
 
 impl From<&Policy> for v1::Policy {
@@ -115,7 +106,7 @@ impl From<&EffectivePolicy> for v1::EffectivePolicy {
             ($($field:ident)*) => {
                 Self {
                     $($field: EffectiveValue::to_message(&policy.$field),)*
-                    own: option_names(&policy.own, &policy.own_added),
+                    own: option_names(&policy.own),
                     profile: policy.profile.as_deref().map(str::to_owned),
                     inherited: policy.inherited.iter().map(Into::into).collect(),
                     revision: policy.revision,

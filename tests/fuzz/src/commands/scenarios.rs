@@ -209,7 +209,6 @@ fn manual_values() -> Scenario {
         action: BulkAction::Configure {
             set: Box::default(),
             clear: vec![PolicyOption::MaxAttempts],
-            clear_added: Vec::new(),
         },
         reason: None,
         caller: Caller::default(),

@@ -42,7 +42,6 @@ pub(super) fn bulk(id: u128, selection: &Selection, change: &BulkChange, reason:
             BulkAction::Configure {
                 set: Box::new(configure.set),
                 clear: configure.clear,
-                clear_added: configure.clear_added,
             }
         }
     };

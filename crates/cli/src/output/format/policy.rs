@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use brama_core::FeatureLevel;
 use brama_core::policy::relevance::has_rate_rules;
 use brama_core::policy::spec::{OPTIONS, Value};
-use brama_core::policy::{AddedOption, EffectivePolicy, ExpiryStrategy, GlobalOptions, Policy};
+use brama_core::policy::{EffectivePolicy, ExpiryStrategy, GlobalOptions, Policy, PolicyOption};
 use brama_proto::convert::{NO_CLASSES, OFF, effective_policy, option_text};
 use brama_proto::v1;
 
@@ -124,7 +124,6 @@ pub(crate) fn global_options(global: GlobalOptions) -> Vec<(&'static str, String
 pub(crate) fn profile_options(profile: &Policy) -> Vec<(&'static str, String)> {
     let effective = EffectivePolicy {
         own: profile.options(),
-        own_added: profile.added_options(),
         ..EffectivePolicy::resolve_values(FeatureLevel::NEWEST, &[profile])
     };
     let effective = v1::EffectivePolicy::from(&effective);
@@ -134,7 +133,7 @@ pub(crate) fn profile_options(profile: &Policy) -> Vec<(&'static str, String)> {
     // An effective policy does not say what happens to the rules of lower layers.
     let shown = options
         .iter_mut()
-        .find(|(option, _)| *option == AddedOption::Classes.name());
+        .find(|(option, _)| *option == PolicyOption::Classes.name());
     if let (Some((_, text)), Some(rules)) = (shown, &profile.classes) {
         let none = rules.replaces().then(|| NO_CLASSES.to_owned());
         let set = (!rules.is_empty()).then(|| text.clone());

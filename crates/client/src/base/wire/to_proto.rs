@@ -3,7 +3,6 @@
 use brama_core::Refusal;
 use brama_core::command::PermitId;
 use brama_core::command::bulk::BulkAction;
-use brama_core::policy::{AddedOption, PolicyOption};
 use brama_proto::v1;
 use brama_proto::v1::bulk_request::Action;
 
@@ -31,19 +30,11 @@ pub(crate) fn bulk_action(action: &BulkAction) -> Result<v1::BulkRequest, Error>
             mode: v1::Mode::from(*mode).into(),
             duration_ms: *duration_ms,
         }),
-        BulkAction::Configure {
-            set,
-            clear,
-            clear_added,
-        } => {
-            let first = clear.iter().copied().map(PolicyOption::name);
-            let added = clear_added.iter().copied().map(AddedOption::name);
-            Action::Configure(v1::BulkConfigure {
-                policy: Some((&**set).into()),
-                clear: first.chain(added).map(str::to_owned).collect(),
-                manual_only: false,
-            })
-        }
+        BulkAction::Configure { set, clear } => Action::Configure(v1::BulkConfigure {
+            policy: Some((&**set).into()),
+            clear: brama_proto::convert::option_names(clear),
+            manual_only: false,
+        }),
         _ => return Err(Refusal::invalid("action", "is not known to this client").into()),
     };
     Ok(v1::BulkRequest {

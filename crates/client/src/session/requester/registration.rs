@@ -152,7 +152,7 @@ pub(crate) async fn send_register(
     match (&kept, &response.note) {
         (Some(kept), _) => tracing::warn!(
             circuit = escaped(name),
-            options = option_names(&kept.options.options(), &kept.options.added_options()).join(", "),
+            options = option_names(&kept.options.options()).join(", "),
             manual_opening = kept.opening,
             "the cluster has kept what an operator has set; changing it needs the role operate"
         ),

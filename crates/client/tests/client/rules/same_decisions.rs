@@ -175,7 +175,7 @@ async fn a_ramp_asks_for_a_short_wait_and_ends_when_it_is_turned_off() {
     let rejected = test.circuit.try_acquire().await.unwrap_err();
     assert_eq!(rejected.retry_after_secs(), Some(1));
     let operator = test.cluster.client().unwrap().circuit("bank");
-    operator.inherit([AddedOption::RampDuration]).await.unwrap();
+    operator.inherit([PolicyOption::RampDuration]).await.unwrap();
     assert!(!test.rejects().await);
 }
 

@@ -8,7 +8,7 @@ use crate::command::{
 use crate::controller::decision::{Action, Decision, Shed};
 use crate::event::incident::Trigger;
 use crate::layers::deployment::{Claim, Process};
-use crate::policy::{AddedOption, ClassRule, ClassRules, Policy};
+use crate::policy::{ClassRule, ClassRules, Policy, PolicyOption};
 use crate::report::{Outcome, ReportDetails, Summary};
 use crate::status::division::{Division, Portion, YieldCause, Yielding};
 use crate::status::shedding::{RunningLimit, Shedding, SheddingCause};
@@ -16,7 +16,7 @@ use crate::types::ids::{CircuitId, ClusterId};
 use crate::{FeatureLevel, Machine};
 
 /// The option of this level, as commands clear it and as statuses name it.
-pub(super) const OPTION: AddedOption = AddedOption::BackgroundServices;
+pub(super) const OPTION: PolicyOption = PolicyOption::BackgroundServices;
 
 fn policy(classes: ClassRules) -> Policy {
     Policy {

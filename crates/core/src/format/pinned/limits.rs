@@ -38,8 +38,7 @@ pub(super) fn commands(level: FeatureLevel) -> Vec<Command> {
             selector: selector(),
             action: BulkAction::Configure {
                 set: Box::default(),
-                clear: Vec::new(),
-                clear_added: vec![AddedOption::Adaptive],
+                clear: vec![PolicyOption::Adaptive],
             },
             reason: None,
             caller: caller(),

@@ -190,12 +190,10 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
     let clear = Configure {
         name: Some(name(None, "open")),
         set: Policy::new(),
-        clear: Vec::new(),
         global: GlobalOptions::default(),
-        clear_added: vec![AddedOption::WindowPerClient],
+        clear: vec![PolicyOption::WindowPerClient],
         caller: caller(),
         if_revision: None,
-        clear_configured_inactive_threshold: false,
         release: false,
         manual_only: true,
         reason: None,

@@ -116,7 +116,7 @@ pub(super) fn commands(level: FeatureLevel) -> Vec<Command> {
             ..Configure::default()
         }),
         configure(Configure {
-            clear_configured_inactive_threshold: true,
+            clear: vec![PolicyOption::ConfiguredInactiveThreshold],
             ..Configure::default()
         }),
     ];

@@ -109,7 +109,6 @@ pub(super) fn snapshots() -> [Vec<u8>; 2] {
         action: BulkAction::Configure {
             set: Box::new(Policy::new().max_attempts(8)),
             clear: Vec::new(),
-            clear_added: Vec::new(),
         },
         reason: None,
         caller: Caller::default(),

@@ -295,7 +295,7 @@ impl Resolved {
             .map(|it| it.name.clone());
         Self {
             policy: EffectivePolicy {
-                own_added: own.added_options(),
+                own: own.options(),
                 profile: name,
                 ..state.resolve_policy(profile, own)
             },

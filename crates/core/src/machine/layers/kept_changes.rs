@@ -21,14 +21,8 @@ use crate::types::ids::CircuitName;
 impl Machine {
     pub(in crate::machine) fn configure_kept(&mut self, name: &CircuitName, configure: &Configure) -> Answer {
         check_revision(configure.if_revision, 0)?;
-        let Configure {
-            set,
-            clear,
-            clear_added,
-            ..
-        } = configure;
-        let layers =
-            self.configured_layers(&*self.find(name)?, set, clear, clear_added, configure.manual_only)?;
+        let Configure { set, clear, .. } = configure;
+        let layers = self.configured_layers(&*self.find(name)?, set, clear, configure.manual_only)?;
         let changed = self.layers_of_circuit(&*self.find(name)?).merged() != layers.merged();
         let after = self.with_layers(name, &layers);
         self.set_kept_layers(name, &layers, &configure.reason, &configure.caller);
@@ -120,15 +114,10 @@ impl Machine {
 
     /// The layers of a kept name after a bulk command. `None`: the command forgets them.
     fn kept_layers_after(&self, bulk: &Bulk, name: &CircuitName) -> Result<Option<Layers>, Refusal> {
-        let BulkAction::Configure {
-            set,
-            clear,
-            clear_added,
-        } = &bulk.action
-        else {
+        let BulkAction::Configure { set, clear } = &bulk.action else {
             return Ok(None);
         };
-        self.configured_layers(&*self.find(name)?, set, clear, clear_added, bulk.manual_only)
+        self.configured_layers(&*self.find(name)?, set, clear, bulk.manual_only)
             .map(Some)
     }
 

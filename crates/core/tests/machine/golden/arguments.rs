@@ -7,7 +7,7 @@ use std::sync::Arc;
 use brama_core::circuit::StateName;
 use brama_core::command::{Caller, PermitId};
 use brama_core::policy::{
-    AddedOption, ClassRule, ClassRules, Expiry, ExpiryStrategy, GlobalOptions, Policy, PolicyOption, Window,
+    ClassRule, ClassRules, Expiry, ExpiryStrategy, GlobalOptions, Policy, PolicyOption, Window,
 };
 use brama_core::report::meaning::{Facts, Group};
 use brama_core::report::{OfflineCalls, ReportDetails, Sample};
@@ -219,16 +219,12 @@ impl<'a> Arguments<'a> {
     }
 
     /// `clear="max_attempts, window"`.
-    pub(crate) fn clear(&mut self) -> Result<(Vec<PolicyOption>, Vec<AddedOption>)> {
-        let (mut first, mut added) = (Vec::new(), Vec::new());
+    pub(crate) fn clear(&mut self) -> Result<Vec<PolicyOption>> {
+        let mut options = Vec::new();
         for name in list(self.text("clear").unwrap_or_default()) {
-            match (PolicyOption::parse(name), AddedOption::parse(name)) {
-                (Some(option), _) => first.push(option),
-                (_, Some(option)) => added.push(option),
-                _ => return Err(format!("unknown option {name}").into()),
-            }
+            options.push(PolicyOption::parse(name).ok_or_else(|| format!("unknown option {name}"))?);
         }
-        Ok((first, added))
+        Ok(options)
     }
 
     /// Fails if there are other arguments.

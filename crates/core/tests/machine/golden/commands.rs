@@ -302,16 +302,14 @@ pub(crate) fn parse(command: &str, arguments: &mut Arguments<'_>) -> Result<Comm
             caller: arguments.caller(),
         })),
         "configure" => {
-            let (clear, clear_added) = arguments.clear()?;
+            let clear = arguments.clear()?;
             Command::Configure(Box::new(Configure {
                 name: arguments.next().map(name),
                 set: arguments.policy()?,
                 clear,
                 global: arguments.global()?,
-                clear_added,
                 caller: arguments.caller(),
                 if_revision: arguments.number("if_revision")?,
-                clear_configured_inactive_threshold: false,
                 release: arguments.number("release")?.unwrap_or(false),
                 manual_only: arguments.number("manual_only")?.unwrap_or(false),
                 reason: None,

@@ -141,11 +141,10 @@ fn bulk(arguments: &mut Arguments<'_>) -> Result<Bulk> {
             duration_ms: arguments.duration("for")?,
         },
         "configure" => {
-            let (clear, clear_added) = arguments.clear()?;
+            let clear = arguments.clear()?;
             BulkAction::Configure {
                 set: Box::new(arguments.policy()?),
                 clear,
-                clear_added,
             }
         }
         other => return Err(format!("unknown action {other}").into()),

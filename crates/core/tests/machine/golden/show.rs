@@ -9,9 +9,7 @@ use brama_core::command::reply::{Admission, ItemReply, Reply};
 use brama_core::event::{Event, EventDetails, EventKind};
 use brama_core::layers::profile::ProfileStatus;
 use brama_core::machine::{SuspendedClient, Suspension};
-use brama_core::policy::{
-    AddedOption, ClassRule, EffectivePolicy, Expiry, ExpiryStrategy, Policy, PolicyOption, Window,
-};
+use brama_core::policy::{ClassRule, EffectivePolicy, Expiry, ExpiryStrategy, Policy, PolicyOption, Window};
 use brama_core::status::mode::ModeStatus;
 use brama_core::{ClusterTime, Metadata, Name};
 
@@ -354,9 +352,9 @@ fn added_options(policy: &EffectivePolicy) -> String {
     let built_in = values_of_added_options(&EffectivePolicy::default());
     let values = values_of_added_options(policy).into_iter().zip(built_in);
     let shown = values
-        .zip(AddedOption::ALL)
+        .zip(&PolicyOption::ALL[PolicyOption::Window as usize..])
         .filter_map(|((value, built_in), option)| {
-            let is_own = policy.own_added.contains(&option);
+            let is_own = policy.own.contains(option);
             let mark = if is_own { "*" } else { "" };
             (is_own || value != built_in).then(|| format!("{}={value}{mark}", option.name()))
         });
@@ -367,7 +365,9 @@ fn added_options(policy: &EffectivePolicy) -> String {
     format!("\n  {}", shown.join(" "))
 }
 
-fn values_of_added_options(policy: &EffectivePolicy) -> [String; AddedOption::ALL.len()] {
+fn values_of_added_options(
+    policy: &EffectivePolicy,
+) -> [String; PolicyOption::InactiveThreshold as usize - PolicyOption::Window as usize] {
     let or_off = |is_on: bool, value: String| if is_on { value } else { "off".to_owned() };
     let rate = |rate: f64| or_off(rate > 0.0, rate.to_string());
     let optional = |ms| or_off(ms > 0, duration(ms));
@@ -531,10 +531,7 @@ fn details(details: &EventDetails) -> Vec<String> {
     }
     if let Some(change) = &details.policy_change {
         let names = |policy: &Policy| {
-            let first = policy.options().into_iter().map(PolicyOption::name);
-            let all: Vec<_> = first
-                .chain(policy.added_options().into_iter().map(AddedOption::name))
-                .collect();
+            let all: Vec<_> = policy.options().into_iter().map(PolicyOption::name).collect();
             format!("[{}]", all.join(" "))
         };
         shown.push(format!(

@@ -8,7 +8,7 @@ use brama_core::layers::deployment::Process;
 use brama_core::layers::entries::{Action, Apply, Entry, EntryChange, ExportQuery};
 use brama_core::layers::profile::Profile;
 use brama_core::layers::{Settings, Target};
-use brama_core::policy::{AddedOption, ClassRule, ClassRules, Policy};
+use brama_core::policy::{ClassRule, ClassRules, Policy, PolicyOption};
 use brama_core::selector::Selector;
 use brama_core::{Command, FeatureLevel, Machine, Name, Reply};
 use proptest::collection::{btree_map, vec};
@@ -93,7 +93,7 @@ fn apply(driver: &mut Driver, apply: Apply) -> Vec<EntryChange> {
 
 fn state(driver: &mut Driver, layer: Layer, stated: Option<&Stated>) {
     let policy = stated.map(Stated::policy).unwrap_or_default();
-    let clear_added = Vec::from_iter(stated.is_none().then_some(AddedOption::Classes));
+    let clear = Vec::from_iter(stated.is_none().then_some(PolicyOption::Classes));
     let is_odd = driver.machine.revision() % 2 == 1;
     let command = match layer {
         Layer::Hand if is_odd => Command::Bulk(Box::new(Bulk {
@@ -101,8 +101,7 @@ fn state(driver: &mut Driver, layer: Layer, stated: Option<&Stated>) {
             selector: Selector::default(),
             action: BulkAction::Configure {
                 set: Box::new(policy),
-                clear: Vec::new(),
-                clear_added,
+                clear,
             },
             reason: None,
             caller: Caller::default(),
@@ -111,7 +110,7 @@ fn state(driver: &mut Driver, layer: Layer, stated: Option<&Stated>) {
         Layer::Hand | Layer::Cluster => Command::Configure(Box::new(Configure {
             name: (layer == Layer::Hand).then(|| name("a")),
             set: policy,
-            clear_added,
+            clear,
             manual_only: true,
             ..Configure::default()
         })),

@@ -8,7 +8,7 @@ use brama_core::command::{IfExists, PermitId};
 use brama_core::controller::decision::Action;
 use brama_core::layers::profile::Profile;
 use brama_core::policy::{
-    AddedOption, ClassRule, ClassRules, Expiry, ExpiryStrategy, GlobalOptions, Policy, PolicyOption, Window,
+    ClassRule, ClassRules, Expiry, ExpiryStrategy, GlobalOptions, Policy, PolicyOption, Window,
 };
 use brama_core::report::{Outcome, ReportDetails, Sample};
 use brama_core::selector::Selector;
@@ -27,7 +27,7 @@ const CLASSES: [&str; 3] = ["503", "404", "timeout"];
 const RULES: [&str; 5] = ["503", "404", "timeout", "4xx", "5xx"];
 
 /// Options that are inherited again.
-pub(crate) type Cleared = (Vec<PolicyOption>, Vec<AddedOption>);
+pub(crate) type Cleared = Vec<PolicyOption>;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Operation {
@@ -199,9 +199,22 @@ pub(crate) fn all(max_len: usize) -> impl Strategy<Value = Vec<Operation>> {
         weighted(0.7, circuit()),
         policy(),
         (
-            vec(select(&PolicyOption::ALL[..]), 0..3),
-            vec(select(&AddedOption::ALL[..AddedOption::Adaptive as usize]), 0..3),
-        ),
+            vec(
+                select(
+                    [
+                        &PolicyOption::ALL[..9],
+                        &[PolicyOption::InactiveThreshold, PolicyOption::CleanupInterval],
+                    ]
+                    .concat(),
+                ),
+                0..3,
+            ),
+            vec(
+                select(&PolicyOption::ALL[9..PolicyOption::Adaptive as usize]),
+                0..3,
+            ),
+        )
+            .prop_map(|(first, later)| [first, later].concat()),
         global(),
         revision(),
     )
@@ -286,7 +299,6 @@ fn control() -> impl Strategy<Value = Control> {
         BulkAction::Configure {
             set: Box::new(set),
             clear,
-            clear_added: Vec::new(),
         }
     });
     let action = prop_oneof![

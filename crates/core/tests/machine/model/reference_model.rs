@@ -254,7 +254,6 @@ impl ReferenceModel {
             adaptive: first!(adaptive).unwrap_or(false),
             window_per_client: first!(window_per_client).unwrap_or(false),
             background_services: first!(background_services).unwrap_or_default(),
-            own_added: own.added_options(),
             profile: profiles.first().map(|profile| profile.name.clone()),
             inherited: self.origins(own, profiles),
             revision: 0,

@@ -4,7 +4,7 @@ use brama_core::circuit::StateName;
 use brama_core::command::bulk::BulkAction;
 use brama_core::command::{Caller, Command};
 use brama_core::layers::profile::ProfileStatus;
-use brama_core::policy::{AddedOption, Expiry, PolicyOption};
+use brama_core::policy::{Expiry, PolicyOption};
 use brama_core::selector::{Pattern, Selector};
 use brama_core::status::mode::Mode;
 use brama_core::{ClusterTime, Refusal};
@@ -168,8 +168,7 @@ fn bulk_commands_are_converted_with_all_fields() {
             Action::Configure(configure.clone()),
             BulkAction::Configure {
                 set: Box::new(policy(configure.policy).unwrap()),
-                clear: vec![PolicyOption::Expiry],
-                clear_added: vec![AddedOption::Window],
+                clear: vec![PolicyOption::Expiry, PolicyOption::Window],
             },
         ),
     ] {
@@ -196,6 +195,10 @@ fn invalid_bulk_commands_are_rejected() {
         clear: vec!["max_attempt".into()],
         manual_only: false,
     };
+    let of_cluster = v1::BulkConfigure {
+        clear: vec!["configured_inactive_threshold".into()],
+        ..clear.clone()
+    };
     let set = v1::BulkConfigure {
         policy: Some(v1::Policy {
             max_attempts: Some(0),
@@ -208,6 +211,7 @@ fn invalid_bulk_commands_are_rejected() {
         (Action::Open(v1::BulkOpen { expiry: ms(0) }), "open.expiry"),
         (Action::SetMode(v1::BulkSetMode::default()), "set_mode.mode"),
         (Action::Configure(clear), "configure.clear"),
+        (Action::Configure(of_cluster), "configure.clear"),
         (Action::Configure(set), "configure.policy.max_attempts"),
     ] {
         assert_eq!(field(id(action)), expected);

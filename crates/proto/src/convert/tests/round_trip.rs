@@ -3,8 +3,7 @@
 use brama_core::circuit::StateName;
 use brama_core::command::{Caller, Command, IfExists, PermitId};
 use brama_core::policy::{
-    AddedOption, EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions, InheritedOptions, Origin,
-    PolicyOption, Window,
+    EffectivePolicy, Expiry, ExpiryStrategy, GlobalOptions, InheritedOptions, Origin, PolicyOption, Window,
 };
 use brama_core::report::{Outcome, ReportDetails, Sample};
 use brama_core::{CircuitName, ClusterTime, Summary};
@@ -86,28 +85,27 @@ fn effective_policies_survive_a_round_trip() {
         adaptive: true,
         window_per_client: true,
         background_services: ["export".into(), "reindex".into()].into(),
-        own_added: options.added_options(),
         profile: Some("slow".into()),
         inherited: vec![
             InheritedOptions {
                 origin: Origin::Profile("base".into()),
-                options: vec![PolicyOption::Expiry],
-                added: vec![AddedOption::Window],
+                options: vec![PolicyOption::Expiry, PolicyOption::Window],
             },
             InheritedOptions {
                 origin: Origin::Cluster,
-                options: Vec::new(),
-                added: vec![AddedOption::RampMin],
+                options: vec![PolicyOption::RampMin],
             },
             InheritedOptions {
                 origin: Origin::Defaults,
                 options: vec![PolicyOption::MaxAttempts],
-                added: Vec::new(),
             },
         ],
         revision: 17,
     };
-    assert_eq!(effective.own_added, AddedOption::ALL);
+    assert_eq!(
+        effective.own,
+        PolicyOption::ALL[..brama_core::policy::spec::OPTIONS.len()]
+    );
     for policy in [effective, EffectivePolicy::default()] {
         let message = v1::EffectivePolicy::from(&policy);
         assert_eq!(effective_policy(message).unwrap(), policy);
@@ -331,14 +329,10 @@ fn registrations_and_configurations_are_converted_with_all_fields() {
         assert!(register.knows_added_options);
         assert_eq!(register.caller, alice());
     }
-    let first = PolicyOption::ALL.into_iter().map(PolicyOption::name);
     let request = v1::ConfigureRequest {
         name: None,
         policy: Some(full_policy()),
-        clear: first
-            .chain(AddedOption::ALL.map(AddedOption::name))
-            .map(str::to_owned)
-            .collect(),
+        clear: PolicyOption::ALL.map(|option| option.name().to_owned()).to_vec(),
         global: Some(v1::GlobalOptions {
             inactive_threshold_ms: Some(5),
             cleanup_interval_ms: Some(10),
@@ -355,8 +349,9 @@ fn registrations_and_configurations_are_converted_with_all_fields() {
         panic!("a configuration");
     };
     assert_eq!(all.name, None);
-    assert_eq!(all.clear, PolicyOption::ALL);
-    assert_eq!(all.clear_added, AddedOption::ALL);
+    let mut cleared = all.clear.clone();
+    cleared.sort();
+    assert_eq!(cleared, PolicyOption::ALL);
     assert_eq!(all.caller, alice());
     assert_eq!(all.if_revision, Some(9));
     let options = GlobalOptions {

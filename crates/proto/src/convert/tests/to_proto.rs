@@ -10,7 +10,7 @@ use brama_core::command::{Caller, PermitId};
 use brama_core::event::{
     Cause, DecidingRule, Event, EventDetails, EventKind, ModeChange, RuleKind, ShadowStates,
 };
-use brama_core::policy::{AddedOption, EffectivePolicy, Expiry, ExpiryStrategy, PolicyOption};
+use brama_core::policy::{EffectivePolicy, Expiry, ExpiryStrategy, PolicyOption};
 use brama_core::report::{ReportDetails, Sample};
 use brama_core::selector::Pattern;
 use brama_core::status::mode::{Mode, ModeStatus, UnderlyingState};
@@ -301,8 +301,11 @@ fn circuits_are_converted_with_all_fields() {
             half_open_max_probes: 8,
             half_open_successes: 9,
             probe_timeout_ms: 10,
-            own: vec![PolicyOption::Expiry, PolicyOption::ProbeTimeout],
-            own_added: vec![AddedOption::Window],
+            own: vec![
+                PolicyOption::Expiry,
+                PolicyOption::ProbeTimeout,
+                PolicyOption::Window,
+            ],
             ..EffectivePolicy::default()
         },
         opened_at: at(11),

@@ -153,11 +153,7 @@ impl Pair {
                 BulkAction::SetMode { mode, duration_ms } => {
                     Some(self.model.set_mode(at, *mode, *duration_ms, reason))
                 }
-                BulkAction::Configure {
-                    set,
-                    clear,
-                    clear_added,
-                } => self.configure_one(at, set, clear, clear_added, reason),
+                BulkAction::Configure { set, clear } => self.configure_one(at, set, clear, reason),
                 BulkAction::Unregister { force } => {
                     let circuit = self.model.status(&name).unwrap();
                     let is_plain = (circuit.state, circuit.mode()) == (StateName::Closed, Mode::Normal);

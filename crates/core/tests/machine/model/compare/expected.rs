@@ -7,10 +7,10 @@ use brama_core::command::eviction::EvictionCandidates;
 use brama_core::command::reply::{Answer, BatchReply, ItemReply, Refusal, Reply};
 use brama_core::command::{CircuitId, Command, Configure, IfExists, Register, ReportItem, SessionStamp};
 use brama_core::event::{Cause, EventKind};
-use brama_core::policy::{AddedOption, GlobalOptions, Policy, PolicyOption};
+use brama_core::policy::{GlobalOptions, Policy, PolicyOption};
 
 use super::{MAX_CIRCUITS, Pair};
-use crate::model::operation::{Cleared, Item, Operation, Registration};
+use crate::model::operation::{Item, Operation, Registration};
 use crate::model::reference_model::{Call, ReferenceModel, Session};
 use crate::support::name;
 
@@ -149,7 +149,7 @@ impl Pair {
             // The options that the client does not know stay as they are.
             let updated = |old: &Policy| match knows_added_options {
                 true => policy.clone(),
-                false => merged(old, policy, &PolicyOption::ALL, &[]),
+                false => merged(old, policy, &PolicyOption::ALL[..9]),
             };
             if self.model.register_again(at, updated, &metadata, *if_exists) {
                 Ok(())
@@ -188,16 +188,11 @@ impl Pair {
         &mut self,
         circuit: Option<&'static str>,
         set: &Policy,
-        (clear, clear_added): &Cleared,
+        clear: &[PolicyOption],
         global: &GlobalOptions,
         revision: Option<u64>,
     ) -> (Command, Answer) {
         let set_here = set.options();
-        let added_here = set.added_options();
-        let clear_added = clear_added.iter().copied();
-        let clear_added: Vec<_> = clear_added
-            .filter(|option| !added_here.contains(option))
-            .collect();
         let clear: Vec<_> = clear
             .iter()
             .copied()
@@ -221,7 +216,6 @@ impl Pair {
             set: set.clone(),
             clear: clear.clone(),
             global,
-            clear_added: clear_added.clone(),
             if_revision,
             ..Configure::default()
         }));
@@ -236,7 +230,7 @@ impl Pair {
                 found: current,
             })
         } else if let Some(at) = at {
-            let changed = self.configure_one(at, set, &clear, &clear_added, None);
+            let changed = self.configure_one(at, set, &clear, None);
             match changed.inspect(|_| self.model.set_active(at)) {
                 Some(changed) => Ok(Reply::Configured {
                     changed,
@@ -245,7 +239,7 @@ impl Pair {
                 None => Err(beyond_max()),
             }
         } else {
-            self.configure_all(set, &clear, &clear_added, &global)
+            self.configure_all(set, &clear, &global)
         };
         (command, expected)
     }
@@ -256,30 +250,23 @@ impl Pair {
         at: usize,
         set: &Policy,
         clear: &[PolicyOption],
-        clear_added: &[AddedOption],
         reason: Option<Arc<str>>,
     ) -> Option<bool> {
         let model = &mut self.model;
         if model.has_level_8 {
-            let cleared = |policy: &Policy| merged(policy, &Policy::default(), clear, clear_added);
+            let cleared = |policy: &Policy| merged(policy, &Policy::default(), clear);
             return model.configure_by_hand(at, set, cleared, reason);
         }
         let circuit = &model.circuits[at];
-        let own = merged(&circuit.own, set, clear, clear_added);
+        let own = merged(&circuit.own, set, clear);
         let profiles = model.profiles_for(&circuit.status.name, &circuit.status.metadata);
         let fits = model.fits(&profiles, &circuit.own, &own);
         fits.then(|| model.configure(at, set, own, reason, None))
     }
 
-    fn configure_all(
-        &mut self,
-        set: &Policy,
-        clear: &[PolicyOption],
-        clear_added: &[AddedOption],
-        global: &GlobalOptions,
-    ) -> Answer {
+    fn configure_all(&mut self, set: &Policy, clear: &[PolicyOption], global: &GlobalOptions) -> Answer {
         let before = (self.model.global.clone(), self.model.global_options);
-        self.model.global = merged(&before.0, set, clear, clear_added);
+        self.model.global = merged(&before.0, set, clear);
         let changed = std::mem::take(&mut self.model.global);
         let fits = self.model.fits(&[], &before.0, &changed);
         self.model.global = changed;
@@ -379,7 +366,7 @@ impl Pair {
     }
 }
 
-fn merged(own: &Policy, set: &Policy, clear: &[PolicyOption], clear_added: &[AddedOption]) -> Policy {
+fn merged(own: &Policy, set: &Policy, clear: &[PolicyOption]) -> Policy {
     let mut own = own.clone();
     for option in clear {
         match option {
@@ -393,26 +380,22 @@ fn merged(own: &Policy, set: &Policy, clear: &[PolicyOption], clear_added: &[Add
             PolicyOption::HalfOpenSuccesses => own.half_open_successes = None,
             PolicyOption::ProbeTimeout => own.probe_timeout_ms = None,
             PolicyOption::InactiveThreshold | PolicyOption::CleanupInterval => {}
-        }
-    }
-    for option in clear_added {
-        match option {
-            AddedOption::Window => own.window = None,
-            AddedOption::MinimumCalls => own.minimum_calls = None,
-            AddedOption::FailureRateThreshold => own.failure_rate_threshold = None,
-            AddedOption::FailureCountThreshold => own.failure_count_threshold = None,
-            AddedOption::SlowCallDuration => own.slow_call_duration_ms = None,
-            AddedOption::SlowCallRateThreshold => own.slow_call_rate_threshold = None,
-            AddedOption::SlowAsFailure => own.slow_as_failure = None,
-            AddedOption::MinReporters => own.min_reporters = None,
-            AddedOption::Classes => own.classes = None,
-            AddedOption::HalfOpenFailures => own.half_open_failures = None,
-            AddedOption::HalfOpenTimeout => own.half_open_timeout_ms = None,
-            AddedOption::HalfOpenTimeoutTo => own.half_open_timeout_to = None,
-            AddedOption::RampDuration => own.ramp_duration_ms = None,
-            AddedOption::RampMin => own.ramp_min = None,
-            AddedOption::ExpiryJitter => own.expiry_jitter = None,
-            AddedOption::HonorRetryAfter => own.honor_retry_after = None,
+            PolicyOption::Window => own.window = None,
+            PolicyOption::MinimumCalls => own.minimum_calls = None,
+            PolicyOption::FailureRateThreshold => own.failure_rate_threshold = None,
+            PolicyOption::FailureCountThreshold => own.failure_count_threshold = None,
+            PolicyOption::SlowCallDuration => own.slow_call_duration_ms = None,
+            PolicyOption::SlowCallRateThreshold => own.slow_call_rate_threshold = None,
+            PolicyOption::SlowAsFailure => own.slow_as_failure = None,
+            PolicyOption::MinReporters => own.min_reporters = None,
+            PolicyOption::Classes => own.classes = None,
+            PolicyOption::HalfOpenFailures => own.half_open_failures = None,
+            PolicyOption::HalfOpenTimeout => own.half_open_timeout_ms = None,
+            PolicyOption::HalfOpenTimeoutTo => own.half_open_timeout_to = None,
+            PolicyOption::RampDuration => own.ramp_duration_ms = None,
+            PolicyOption::RampMin => own.ramp_min = None,
+            PolicyOption::ExpiryJitter => own.expiry_jitter = None,
+            PolicyOption::HonorRetryAfter => own.honor_retry_after = None,
             other => unreachable!("the model does not know {other:?}"),
         }
     }

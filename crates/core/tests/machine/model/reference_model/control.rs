@@ -7,7 +7,7 @@ use brama_core::command::query::CircuitStatus;
 use brama_core::command::reply::Admission;
 use brama_core::event::{Cause, Event, EventDetails, EventKind, ModeChange, ShadowStates};
 use brama_core::layers::profile::{Profile, ProfileStatus};
-use brama_core::policy::{AddedOption, EffectivePolicy, InheritedOptions, Origin, Policy, PolicyOption};
+use brama_core::policy::{EffectivePolicy, InheritedOptions, Origin, Policy, PolicyOption};
 use brama_core::selector::Selector;
 use brama_core::status::mode::{Mode, ModeStatus, ReplacedMode, UnderlyingState};
 use brama_core::{CircuitName, ClusterTime, Metadata, Name};
@@ -279,7 +279,6 @@ impl ReferenceModel {
             .map(|(origin, _)| InheritedOptions {
                 origin: origin.clone(),
                 options: Vec::new(),
-                added: Vec::new(),
             })
             .collect();
         for option in PolicyOption::ALL {
@@ -290,15 +289,7 @@ impl ReferenceModel {
                 found[level].options.push(option);
             }
         }
-        for option in AddedOption::ALL {
-            let sets = |policy: &Policy| policy.added_options().contains(&option);
-            if let Some(level) = levels.iter().position(|(_, policy)| sets(policy))
-                && !sets(own)
-            {
-                found[level].added.push(option);
-            }
-        }
-        found.retain(|found| !found.options.is_empty() || !found.added.is_empty());
+        found.retain(|found| !found.options.is_empty());
         found
     }
 

@@ -4,38 +4,20 @@ use std::sync::Arc;
 
 use brama_core::event::EventDetails;
 use brama_core::layers::{LayerChange, LayerKind};
-use brama_core::policy::{AddedOption, GlobalOptions, Policy, PolicyChange, PolicyOption};
+use brama_core::policy::{GlobalOptions, Policy, PolicyChange, PolicyOption};
 
 use super::ReferenceModel;
 
 /// A policy for each option that is set.
 pub(super) fn each_option(policy: &Policy) -> Vec<Policy> {
-    let only = |first: Option<PolicyOption>, added: Option<AddedOption>| {
+    let only = |option: PolicyOption| {
         let mut one = policy.clone();
-        for other in policy.options().into_iter().filter(|other| Some(*other) != first) {
+        for other in policy.options().into_iter().filter(|other| *other != option) {
             one.clear(other);
-        }
-        for other in policy
-            .added_options()
-            .into_iter()
-            .filter(|other| Some(*other) != added)
-        {
-            one.clear_added(other);
         }
         one
     };
-    let first = policy
-        .options()
-        .into_iter()
-        .map(|option| only(Some(option), None));
-    first
-        .chain(
-            policy
-                .added_options()
-                .into_iter()
-                .map(|option| only(None, Some(option))),
-        )
-        .collect()
+    policy.options().into_iter().map(only).collect()
 }
 
 impl ReferenceModel {
@@ -86,14 +68,9 @@ impl ReferenceModel {
     ) -> Option<Box<LayerChange>> {
         let [change, shown] =
             [layer, own].map(|policies| self.changed(policies, Default::default()).policy_change);
-        let names = |change: &PolicyChange| {
-            let both = change.before.overlaid(&change.after);
-            (both.options(), both.added_options())
-        };
+        let names = |change: &PolicyChange| change.before.overlaid(&change.after).options();
         let (change, shown) = (*change?, names(&shown.unwrap_or_default()));
-        let (first, added) = names(&change);
-        let is_shown =
-            first.iter().all(|one| shown.0.contains(one)) && added.iter().all(|one| shown.1.contains(one));
+        let is_shown = names(&change).iter().all(|one| shown.contains(one));
         (self.has_level_9 && !is_shown).then(|| {
             Box::new(LayerChange {
                 kind,

@@ -13,8 +13,8 @@ use brama_core::limits::{
     MAX_PATTERN_BYTES, MAX_PROFILES, MAX_REPORT_ITEMS, MAX_SELECTOR_METADATA, MAX_TOKEN_NAME_BYTES,
     MAX_TOKEN_SCOPES, MIN_CLEANUP_INTERVAL_MS, WINDOW_CALLS, WINDOW_MS,
 };
+use brama_core::policy::PolicyOption;
 use brama_core::policy::spec::{self, OPTIONS};
-use brama_core::policy::{AddedOption, GlobalOptions, PolicyOption};
 use brama_core::status::mode::Mode;
 use brama_core::status::state::StateName;
 use brama_core::webhook::{MAX_MIN_DURATION_MS, MAX_ROUTING_KEY_BYTES, MAX_URL_BYTES};
@@ -191,11 +191,7 @@ fn limits() -> BTreeMap<String, Value> {
     let count = json!({ "maximum": MAX_OUTCOMES });
     let permit = json!({ "pattern": "^([0-9a-f]{32})?$" });
     let specified = json!({ "not": { "const": "unspecified" } });
-    let options = PolicyOption::ALL.iter().map(|option| option.name());
-    let options: Vec<_> = options
-        .chain(AddedOption::ALL.iter().map(|option| option.name()))
-        .chain([GlobalOptions::CONFIGURED_INACTIVE_THRESHOLD])
-        .collect();
+    let options = PolicyOption::ALL.map(PolicyOption::name).to_vec();
     let options_of_circuits: Vec<_> = OPTIONS.iter().map(|option| option.name).collect();
     let events: Vec<_> = EventSelector::names().collect();
     let at_least_one = json!({ "minimum": 1 });
