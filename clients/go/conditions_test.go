@@ -19,6 +19,7 @@ func TestAnEventHasItsSubtypeAndTheReplicatedCondition(t *testing.T) {
 		return len(events) > 0
 	})
 	event := receive(t, events)
+	equal(t, event.Type, "condition_updated")
 	equal(t, event.Subtype, "condition_updated")
 	equal(t, event.Condition, ConditionLimited)
 }

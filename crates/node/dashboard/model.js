@@ -49,7 +49,7 @@ export const LINKED_STATES = {
 /** The shares between the groups of failing circuits. Rows with about the same share keep their places. */
 const RANK_SHARES = [0.5, 0.2, 0.05, NOTABLE_SHARE, 0];
 
-/** These events say all that has changed. After the others with a subtype, the circuit is read again. */
+/** These events say all that has changed. The others with a subtype need a new read. */
 const COMPLETE = ["shedding_started", "shedding_changed", "shedding_ended", "condition_updated", "suspension_started"];
 
 /** @returns {Counts} */

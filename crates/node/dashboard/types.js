@@ -128,7 +128,7 @@
  * @property {string} [profile]
  * @property {Token} [token]
  * @property {Incident} [incident] The incident that begins or ends with this event.
- * @property {string} [subtype] The name of a newer type. Below feature level 15, `type` is then `configured`.
+ * @property {string} [subtype] Repeats a newer `type`, which is `configured` below level 15.
  * @property {Shedding} [shedding]
  * @property {Condition} [condition] That of the circuit afterwards, if the event changes it.
  * @property {string[]} [suspects] Their sessions.
