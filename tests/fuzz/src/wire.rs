@@ -196,7 +196,7 @@ fn written_as_request(command: &Command) -> Option<(u8, Vec<u8>)> {
                 manual_only,
                 reason,
             } = &**configure;
-            let clear = brama_proto::convert::option_names(clear);
+            let clear = convert::option_names(clear);
             let (actor, origin) = caller_texts(caller);
             let message = v1::ConfigureRequest {
                 name: name.as_ref().map(Into::into),
@@ -334,7 +334,7 @@ fn bulk_action(action: &BulkAction, manual_only: bool) -> Option<v1::bulk_reques
         }),
         BulkAction::Configure { set, clear } => Action::Configure(v1::BulkConfigure {
             policy: Some((&**set).into()),
-            clear: brama_proto::convert::option_names(clear),
+            clear: convert::option_names(clear),
             manual_only,
         }),
         _ => return None,
