@@ -28,7 +28,7 @@ groups:
       # Begins with an incident of 30 seconds, or with the third one in 10 minutes. Ends after 5
       # minutes without any, so a circuit that flaps has one alert. Each pause would reset a `for`.
       # The value is -1 if it flaps, else the seconds of the incident, and 0 after its end. A limit,
-      # lasting suspensions and only wrong requests are incidents too, without being `down`.
+      # lasting suspensions and only client errors are incidents too, without being `down`.
       - alert: BramaCircuitOpen
         expr: >-
           (
@@ -50,7 +50,7 @@ groups:
             Circuit {{ with $labels.scope }}{{ . }} / {{ end }}{{ $labels.circuit }}
             {{ $own := printf "job=%q,cluster=%q,namespace=%q,scope=%q,circuit=%q" $labels.job $labels.cluster $labels.namespace $labels.scope $labels.circuit -}}
             {{ if printf "increase(brama_circuit_wrong_requests_total{%s}[6m]) > 0 unless on () increase(brama_circuit_calls_total{%s,outcome='rejected'}[6m]) > 0 unless on () last_over_time(brama_circuit_condition{%s,condition=~'down|limited'}[6m])" $own $own $own | query -}}
-            {{ if gt $value 0.0 }}has been getting only wrong requests for {{ humanizeDuration $value }}{{ else }}got only wrong requests within the last minutes{{ end -}}
+            {{ if gt $value 0.0 }}has been getting only client errors for {{ humanizeDuration $value }}{{ else }}got only client errors within the last minutes{{ end -}}
             {{ else if printf "last_over_time(brama_circuit_condition{%s,condition=~'limited|failing'}[6m]) unless on () last_over_time(brama_circuit_condition{%s,condition='down'}[6m])" $own $own | query -}}
             {{ if lt $value 0.0 }}rejects a part of its calls again and again{{ else if gt $value 0.0 }}has been rejecting a part of its calls for
             {{ humanizeDuration $value }}{{ else }}rejected a part of its calls within the last 5 minutes{{ end -}}
@@ -61,7 +61,7 @@ groups:
         expr: >-
           max by (job, cluster, namespace, scope, circuit) (sum without (outcome) (increase(brama_circuit_calls_total{outcome=~"failure|rejected"}[5m])))
           / (max by (job, cluster, namespace, scope, circuit) (sum without (outcome) (increase(brama_circuit_calls_total[5m]))) >= 20)
-      # The same without the wrong requests of an adaptive circuit, which its dependency has answered.
+      # The same without the client errors of an adaptive circuit, which its dependency has answered.
       - record: circuit:brama_circuit_unanswered_calls:ratio_rate5m
         expr: >-
           circuit:brama_circuit_unsuccessful_calls:ratio_rate5m

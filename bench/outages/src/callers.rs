@@ -1,5 +1,5 @@
 //! Generated callers of a healthy dependency, whose calls can look like trouble: they cancel calls,
-//! change their rate, or make wrong requests. One load has a real hang, for comparison.
+//! change their rate, or make client errors. One load has a real hang, for comparison.
 //!
 //! No call here delivers anything before its end, so no client can excuse it as a stream.
 

@@ -179,7 +179,7 @@ defmodule Brama do
   `events: [:condition_change]` selects the events with which the fleet starts and stops rejecting
   calls, with any policy. `:condition_updated` selects all other changes of the replicated
   condition. `:suspension_started` and `:suspension_ended` tell that suspensions reject most calls,
-  `:wrong_requests_started` and `:wrong_requests_ended` that only wrong requests are left, and
+  `:wrong_requests_started` and `:wrong_requests_ended` that only client errors are left, and
   `:unanswered_started` and `:unanswered_ended` that no call gets an answer.
   Events are for people and dashboards. A consumer of a queue pauses by `wait_ready/2`.
 

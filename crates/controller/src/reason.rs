@@ -87,7 +87,7 @@ rules! {
     MostSuspended = "most_suspended",
     /// Suspensions reject few calls, or their clients have left: that incident ends.
     FewSuspended = "few_suspended",
-    /// A minute with only wrong requests has followed regular successes: an incident begins.
+    /// A minute with only client errors has followed regular successes: an incident begins.
     OnlyWrongRequests = "only_wrong_requests",
     /// A call succeeds, or nobody calls: that incident ends.
     WrongRequestsOver = "wrong_requests_over",

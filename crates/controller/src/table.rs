@@ -148,7 +148,7 @@ impl Table {
             || ((is_new || calls.is_probe) && observation.state == StateName::HalfOpen)
     }
 
-    /// The answer to a wrong request ends a stop. The failures of that outage must not begin the
+    /// The answer to a client error ends a stop. The failures of that outage must not begin the
     /// next one.
     fn end_runs_of_stop(&mut self) {
         self.run = FleetRun::default();

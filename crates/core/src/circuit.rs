@@ -173,7 +173,7 @@ pub(crate) struct Rules<'a> {
     /// Whether no layer sets `expiry`, `initial_expiry` or the strategy. The controller can then
     /// choose the open periods.
     pub(crate) has_built_in_expiry: bool,
-    /// Whether wrong requests do not count for `max_attempts`: the policy is adaptive, and no layer
+    /// Whether client errors do not count for `max_attempts`: the policy is adaptive, and no layer
     /// sets that option.
     pub(crate) spares_wrong_requests: bool,
     pub(crate) level: FeatureLevel,

@@ -118,7 +118,7 @@ impl FeatureLevel {
     ///
     /// - Reports have the [meanings](crate::report::meaning) of their failures. Statuses and
     ///   incidents have the code.
-    /// - With `adaptive`, wrong requests do not count for the built-in `max_attempts`. Such an
+    /// - With `adaptive`, client errors do not count for the built-in `max_attempts`. Such an
     ///   answer is a successful probe, and ends an outage.
     /// - A shedding has the rate of one client, and the controller's wait for the next limit.
     /// - Unused circuits are removed whatever their last calls were, and sooner from a full table.
@@ -135,7 +135,7 @@ impl FeatureLevel {
     /// - With `adaptive`, throttled calls open a circuit only for their stated time.
     /// - What an operator has set outlasts the removal of an idle circuit.
     /// - The stalls of the cluster are stored, and do not count as idle time.
-    /// - Wrong requests are counted, and can be an incident. So can the suspensions of one service.
+    /// - Client errors are counted, and can be an incident. So can the suspensions of one service.
     /// - An incident says that it has ended by silence or by a removal.
     /// - All successes of an offline recovery count as probes.
     pub const TWELFTH: Self = Self(12);
@@ -299,7 +299,7 @@ features! {
     records_conditions: TENTH,
     /// An order of probes exempts clients from the share of a stop.
     exempts_from_stops: TENTH,
-    /// The facts of failures count, and wrong requests stop no adaptive circuit.
+    /// The facts of failures count, and client errors stop no adaptive circuit.
     has_meanings: ELEVENTH,
     /// A shedding has the rate of one client, and the controller's wait for the next limit.
     has_shed_details: ELEVENTH,
@@ -319,9 +319,9 @@ features! {
     keeps_settings: TWELFTH,
     /// The leader records the stalls of the cluster.
     records_stalls: TWELFTH,
-    /// Lost calls and wrong requests begin incidents. Silence and removals end them as such.
+    /// Lost calls and client errors begin incidents. Silence and removals end them as such.
     has_incidents_while_closed: TWELFTH,
-    /// An adaptive circuit counts its wrong requests.
+    /// An adaptive circuit counts its client errors.
     counts_wrong_requests: TWELFTH,
     /// The controller stores what begins and ends pages.
     stores_memory: THIRTEENTH,

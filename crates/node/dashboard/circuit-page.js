@@ -174,7 +174,7 @@ function Figures({ circuit, traffic, events, now }) {
     ["Successes in total", totals && number(totals.successes)],
     ["Responses with a 4xx among them", classFigures(circuit.client_errors) || undefined],
     ["Failures in total", totals && number(totals.failures)],
-    ["Wrong requests among them", circuit.wrong_requests ? number(circuit.wrong_requests) : undefined],
+    ["Client errors among them", circuit.wrong_requests ? number(circuit.wrong_requests) : undefined],
     ["Rejections in total", totals && number(totals.rejected)],
     ["Slow calls in total", circuit.slow_calls ? number(circuit.slow_calls) : undefined],
     ["Registered", time(circuit.registered_at)],

@@ -109,7 +109,7 @@ function trouble(circuit, cause, start, now) {
 function note(circuit, figures, traffic) {
   if (traffic?.stopped_clients) return `${counted(traffic.stopped_clients, "host")} suspended`;
   if (circuit.failure_count > 0 && !traffic?.failures) return `${failures(circuit)} failed in a row`;
-  if (traffic?.wrong_requests && 2 * traffic.wrong_requests > traffic.failures) return "closed, wrong requests";
+  if (traffic?.wrong_requests && 2 * traffic.wrong_requests > traffic.failures) return "closed, client errors";
   return figures && figures.slow > figures.unsuccessful ? "closed, calls are slow" : "closed, calls fail";
 }
 

@@ -15,7 +15,7 @@ const NAMED_SERVICES = 3;
  */
 export function whoYields({ yielding }) {
   const services = [...new Set(yielding.flatMap((side) => side.services))];
-  return services.length === 1 ? `${names(services)} yields` : `${counted(services.length, "service")} yield`;
+  return services.length === 1 ? `${names(services)} is deprioritized` : `${counted(services.length, "service")} are deprioritized`;
 }
 
 /**
@@ -30,7 +30,7 @@ export function divisionMeaning({ yielding, others }) {
 /** What a replica reaches first. @param {ClientLimit} limit */
 function allowed(limit) {
   const calls = (/** @type {number} */ value) => (rate(value) === rate(1) ? "1 call" : `${rate(value)} calls`);
-  return limit.rate > 0 ? `begin ${calls(limit.rate)} a second` : `run ${calls(limit.running)} at a time`;
+  return limit.rate > 0 ? `begin ${calls(limit.rate)} per second` : `run ${calls(limit.running)} at a time`;
 }
 
 /** @param {Yielding} side */

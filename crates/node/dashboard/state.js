@@ -63,7 +63,7 @@ export function detail(circuit, now) {
   if (state === "half_open") return "half-open, probes pass";
   if (state === "open") return expires_at ? nextProbe(expires_at, now) : "open until closed by hand";
   if (isSuspended(circuit)) return circuit.incident?.service ? `${visible(circuit.incident.service)} is suspended` : "most are suspended";
-  if (circuit.incident?.rule === "wrong_requests") return "only wrong requests";
+  if (circuit.incident?.rule === "wrong_requests") return "only client errors";
   if (circuit.unanswered) return "no answers";
   return condition === "down" || condition === "limited" ? admits(circuit) : "";
 }
@@ -132,7 +132,7 @@ function fleetCalls({ total }) {
 
 /** @param {RunningLimit} limit */
 function limitMeaning(limit) {
-  const paced = limit.rate > 0 ? ` Each replica may begin ${rate(limit.rate)} calls a second.` : "";
+  const paced = limit.rate > 0 ? ` Each replica may begin ${rate(limit.rate)} calls per second.` : "";
   if (paced && limit.total <= 1) return paced;
   return `${paced} The fleet may run about ${counted(fleetCalls(limit), "call")} at a time.`;
 }
@@ -148,7 +148,7 @@ function sheddingMeaning(circuit, { share, reason, capacity, throttled }) {
   if (share >= 1) return "All calls pass again. The incident ends if that lasts for some seconds.";
   const passes = `${admitted === undefined ? "Only some" : percent(admitted)} of the calls pass, because ${reason}.`;
   if (condition === "down") return `Calls are stopped. ${passes} They show when it is back.`;
-  const answers = capacity === undefined || circuit.shedding?.cause !== "overload" ? "" : ` It answered about ${counted(capacity, "call")} a second.`;
+  const answers = capacity === undefined || circuit.shedding?.cause !== "overload" ? "" : ` It answered about ${counted(capacity, "call")} per second.`;
   if (limit && circuit.division) return `${passes}${answers} ${divisionMeaning(circuit.division)}`;
   return `${passes}${answers}${limit ? limitMeaning(limit) : ""}`;
 }
@@ -176,7 +176,7 @@ export function meaning(circuit, now) {
   if (shedding) return sheddingMeaning(circuit, shedding);
   if (condition === "limited" && ramp) return `A rising share of the calls passes, and all of them from ${clock(ramp)} on.`;
   if (isSuspended(circuit)) return `${suspendedReplicas(circuit.incident)} are suspended, and reject their calls. Each one calls again when its own probe succeeds.`;
-  if (circuit.incident?.rule === "wrong_requests") return "All calls pass, but the dependency answers each one as a wrong request. The first success ends the incident.";
+  if (circuit.incident?.rule === "wrong_requests") return "All calls pass, but the dependency answers each one with a client error. The first success ends the incident.";
   if (circuit.unanswered) return `No call has been answered since ${clock(circuit.unanswered.since)}: ${number(circuit.unanswered.cancelled ?? 0)} were cancelled, and ${number(circuit.unanswered.running ?? 0)} still run. The dependency hangs, or these are long polls.`;
   if (circuit.condition_incomplete && condition === "healthy") return "The circuit is closed. It is not known whether calls fail: the node follows too many other circuits.";
   if (state === "closed") return condition === "failing" ? "The circuit is closed, but calls fail or are slow, or replicas are suspended." : "All calls pass.";
@@ -249,7 +249,7 @@ export function ruleFigures({ kind, class: name, figure, calls }) {
  */
 export function incidentCause({ rule, class: name, figure, window_calls: calls, shedding, service, suspended_clients: suspended = 0, calling_clients: calling = 0 }) {
   if (rule === "suspension") return `${number(suspended)} of ${counted(calling, "replica")}${service ? ` of ${visible(service)}` : ""} stayed suspended`;
-  if (rule === "wrong_requests") return `${counted(figure, "wrong request")} and no success for a minute`;
+  if (rule === "wrong_requests") return `${counted(figure, "client error")} and no success for a minute`;
   if (rule === "unanswered") return `${counted(figure, "call")} and no answer for a minute`;
   if (shedding) return `shedding because of ${causeOf(shedding)}`;
   if (rule === "manual") return "opened by hand";
@@ -310,7 +310,7 @@ export function happened(event) {
   if (event.incident && ["suspension_started", "wrong_requests_started", "unanswered_started"].includes(event.subtype ?? "")) return `Incident: ${incidentCause(event.incident)}`;
   if (["suspension_ended", "wrong_requests_ended", "unanswered_ended"].includes(event.subtype ?? "")) {
     const suspended = event.incident?.service ? visible(event.incident.service) : "most replicas";
-    const subject = event.subtype === "suspension_ended" ? `The suspension of ${suspended}` : `The incident of ${event.subtype === "unanswered_ended" ? "unanswered calls" : "wrong requests"}`;
+    const subject = event.subtype === "suspension_ended" ? `The suspension of ${suspended}` : `The incident of ${event.subtype === "unanswered_ended" ? "unanswered calls" : "client errors"}`;
     const isSilent = event.incident?.ended_as === "silence";
     return isSilent ? `${subject} ${unrecovered(event.incident)}` : `${subject} is over`;
   }

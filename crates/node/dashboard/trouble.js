@@ -90,7 +90,7 @@ export function Trouble({ circuit, traffic, answer, isFailing, start, callers, n
     ["Failures from", hasTrouble && callers && callers.failing.length > 0 && hosts(callers)],
     ["So far", incident && losses(incident)],
     ["Traffic", doubt ? "Not known" : trafficText(circuit, traffic, answer, now)],
-    ["Wrong requests", !doubt && traffic?.wrong_requests && `${percent(traffic.wrong_requests / traffic.failures)} of the failures. The dependency has answered them`],
+    ["Client errors", !doubt && traffic?.wrong_requests && `${percent(traffic.wrong_requests / traffic.failures)} of the failures. The dependency has answered them`],
     ["Last incident", ended && html`${unbroken(`Ended ${ago(now - ended.endedAt)}, after ${roughly(ended.lastedMs)}. ${losses(ended.incident)}.`)} Cause: ${explained(ended.incident)}`],
   ];
   return html`
@@ -121,7 +121,7 @@ function aroundLimit(incident) {
     if (!measured) return [];
     const { successes_per_second: successes, latency_ms: ms, measured_ms: length } = measured;
     const latency = ms === undefined ? "" : `, latency ${number(Number(ms.toPrecision(2)))} ms`;
-    return [[label, `${rate(successes)} successes a second${latency} (measured for ${roughly(length)})`]];
+    return [[label, `${rate(successes)} successes per second${latency} (measured for ${roughly(length)})`]];
   });
 }
 
@@ -160,7 +160,7 @@ function trafficText(circuit, traffic, { data: list, problem }, now) {
   }
   const figures = shownFigures(circuit, traffic, now);
   const { made, rejected: refused } = shownRates(traffic, figures);
-  const rates = `${rate(made)} calls${refused > 0 ? ` and ${rate(refused)} rejected ones` : ""} a second`;
+  const rates = `${rate(made)} calls${refused > 0 ? ` and ${rate(refused)} rejected ones` : ""} per second`;
   const calls = traffic.lacksRates ? "Rate not known (the cluster has stalled)" : rates;
   if (!figures) return `${calls}. None has failed since ${clock(changedAt(circuit, now) ?? now)}`;
   const { unsuccessful, failed, rejected, slow, since } = figures;

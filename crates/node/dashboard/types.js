@@ -54,7 +54,7 @@
  * @property {{ successes: number, failures: number, ignored: number, rejected: number }} [totals]
  * @property {Record<string, number>} [client_errors] The successes that were responses with a 4xx, by status.
  * @property {{ since: string, running?: number, cancelled?: number }} [unanswered] Calls begin, and none is answered.
- * @property {number} [wrong_requests] The part of the failures that were wrong requests.
+ * @property {number} [wrong_requests] The part of the failures that were client errors.
  * @property {string} [registered_at]
  * @property {string} [changed_at]
  * @property {Record<string, string>} metadata
@@ -185,7 +185,7 @@
  * @property {{ calls: number[], failures: number[], rejected: number[], ignored?: number[],
  *   slow?: number[] }} [series] The oldest first.
  * @property {string} [last_cause] The reason of the last failed call.
- * @property {number} [wrong_requests] The part of `failures` that were wrong requests.
+ * @property {number} [wrong_requests] The part of `failures` that were client errors.
  * @property {number} [stopped_clients]
  * @property {number} [success_ms] The mean time of the last successes of an adaptive circuit.
  *

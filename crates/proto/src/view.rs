@@ -39,7 +39,7 @@ const MIN_SUSPENDED_REPORT_MS: u32 = 500;
 /// The length of a ramp that stands for a constant share, in milliseconds.
 const ENDLESS_RAMP_MS: u64 = 30 * 24 * 3600 * 1000;
 
-/// The classes that are wrong requests whatever their code is. A 400 can also be a revoked key.
+/// The classes that are client errors whatever their code is. A 400 can also be a revoked key.
 #[rustfmt::skip]
 const WRONG_REQUESTS: [&str; 17] = [
     "404", "405", "406", "409", "410", "411", "412", "413", "414", "415", "416", "422",
@@ -239,7 +239,7 @@ pub fn of_status(status: &CircuitStatus, now: ClusterTime, sampling: Option<Samp
     }
 }
 
-/// The classes that begin no hold and open no offline breaker: the wrong requests of an adaptive
+/// The classes that begin no hold and open no offline breaker: the client errors of an adaptive
 /// circuit, unless a user's rule counts them.
 pub fn spared_classes(policy: &EffectivePolicy) -> impl Iterator<Item = &'static str> {
     let spares = policy.adaptive

@@ -140,7 +140,7 @@ async fn start(stage: &mut Stage, plan: Plan, length: Duration) -> anyhow::Resul
     let all_call = |stage: &Stage| stage.fleets.iter().all(|fleet| have_answers(fleet, plan.origin));
     stage.wait_until("calls of all replicas", all_call).await?;
     let text = format!(
-        "each fleet makes about {} calls a second, and its API can answer {}",
+        "each fleet makes about {} calls per second, and its API can answer {}",
         plan.replicas * RATE as usize,
         capacity(plan)
     );
@@ -183,7 +183,7 @@ async fn outage(stage: &mut Stage, length: Duration) -> anyhow::Result<(Act, usi
         .print_step(Colour::Red, '✗', "the API fails all calls");
     let stopped_at = wait_for_shedding(stage, Shedding::Stop, "the stop of the fleet").await?;
     let text = format!(
-        "after {:.1} s, Brama stops its whole fleet, but for a trickle of calls",
+        "after {:.1} s, Brama blocks all of its fleet's calls except probe traffic",
         seconds(began, stopped_at)
     );
     stage.terminal.print_step(Colour::Cyan, '○', &text);
@@ -201,7 +201,7 @@ async fn overload(stage: &mut Stage, plan: Plan, length: Duration) -> anyhow::Re
     stage.terminal.print_heading("3. An overload");
     let began = set_fault(stage, Some(Fault::Slow { factor: SLOWDOWN })).await?;
     let text = format!(
-        "the API slows down to {} calls a second, so its queue grows",
+        "the API slows down to {} calls per second, so its queue grows",
         capacity(plan) / u128::from(SLOWDOWN)
     );
     stage.terminal.print_step(Colour::Red, '✗', &text);

@@ -105,7 +105,7 @@ class Stage:
         statuses = Random(self._options.seed).choices((200, 400, 402, 404), (2, 1, 1, 1), k=290)
         job = self._job("offline", "raised", statuses)
         rejected = self._run(BLOCKING, job, BRAMA_ENDPOINTS=f"{HOST}:{self._unused_port}").count(False)
-        yield not rejected, f"offline, 60 % wrong requests: {rejected} of {len(statuses)} rejected"
+        yield not rejected, f"offline, 60 % client errors: {rejected} of {len(statuses)} rejected"
 
     def cancellations(self) -> Iterator[Finding]:
         # Together, they would need more processor time than a busy machine has.

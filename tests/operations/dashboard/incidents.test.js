@@ -86,7 +86,7 @@ test("an adaptive circuit counts its stops, and a limit shows what was measured"
   await open("search");
   behave("search overloaded");
   await until(async () => /before_limit +[\d.]+ successes\/s.*\n +under_limit +[\d.]+ successes\/s/.test(await brama("status", "search")));
-  for (const label of ["Before the limit", "Under the limit"]) await says(label, /^[\d.]+ successes a second.*measured for/);
+  for (const label of ["Before the limit", "Under the limit"]) await says(label, /^[\d.]+ successes per second.*measured for/);
   await page.locator("figcaption").getByText(/limited [1-9]/).waitFor();
   await page.locator(".meaning", { hasText: LIMIT }).waitFor();
   await fitsScreens("overload");
@@ -135,15 +135,15 @@ test("a suspension of most replicas comes first, and names their processes", asy
   assert.equal(await page.locator(".band .suspended").count(), suspensions.length);
 });
 
-test("only wrong requests are an incident, and are shown apart from other failures", async () => {
+test("only client errors are an incident, and are shown apart from other failures", async () => {
   await open("model");
-  await page.locator(".meaning").getByText(/^All calls pass, but the dependency answers each one as a wrong request/).waitFor();
-  await says("Why", /wrong requests and no success for a minute: the model is retired/);
-  await says("Wrong requests", /^100.% of the failures/);
+  await page.locator(".meaning").getByText(/^All calls pass, but the dependency answers each one with a client error/).waitFor();
+  await says("Why", /client errors and no success for a minute: the model is retired/);
+  await says("Client errors", /^100.% of the failures/);
   await fitsScreens("wrong-requests");
-  assert.match(await brama("status", "model"), /^model: closed, only wrong requests\n[^]*wrong_requests +\d+ of the failures/);
+  assert.match(await brama("status", "model"), /^model: closed, only client errors\n[^]*wrong_requests +\d+ of the failures/);
   behave("model working");
-  await page.locator(".events").getByText("The incident of wrong requests is over").waitFor();
+  await page.locator(".events").getByText("The incident of client errors is over").waitFor();
 });
 
 test("ended processes are not connected, and an unused outage is no recovery", async () => {

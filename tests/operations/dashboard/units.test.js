@@ -62,13 +62,13 @@ test("a division names who yields, both limits, and why", () => {
       limit: { total: 9, rate: 2 },
       division: { yielding, others: { running: 2, rate: 5 } },
     });
-  assert.match(detail(divided([reindex]), 0), /, re\\u\{202e\}index yields$/);
-  assert.match(detail(divided([jobs, reindex]), 0), /, 5\sservices yield$/);
+  assert.match(detail(divided([reindex]), 0), /, re\\u\{202e\}index is deprioritized$/);
+  assert.match(detail(divided([jobs, reindex]), 0), /, 5\sservices are deprioritized$/);
   assert.equal(
     meaning(divided([jobs, reindex]), 0).split("overloaded. ")[1],
     "Each busy replica of a, b, c and 1 more may run 1 call at a time, because these are background services. " +
-      "Each replica of re\\u{202e}index may begin 1.2 calls a second, because that service would crowd out the others. " +
-      "Each other replica may begin 5 calls a second.",
+      "Each replica of re\\u{202e}index may begin 1.2 calls per second, because that service would crowd out the others. " +
+      "Each other replica may begin 5 calls per second.",
   );
   assert.doesNotMatch(meaning(divided([reindex], "down"), 0), /replica/);
 });
@@ -280,7 +280,7 @@ test("a change of a policy has old and new values", () => {
   assert.equal(changeText({ global_after: { inactive_threshold_ms: 3_600_000 } }), "inactive_threshold from inherited to 1h");
 });
 
-/** @param {number} share The failed part of 10 calls a second. @param {object} more @returns {any} */
+/** @param {number} share The failed part of 10 calls per second. @param {object} more @returns {any} */
 const traffic = (share, more = {}) => (
   { calls_per_second: 10, failed_share: share, slow_share: 0, rejected_per_second: 0, calls: 300, failures: 300 * share, ...more }
 );
@@ -375,7 +375,7 @@ test("ignored calls have not succeeded", () => {
 const earlier = (seconds) => new Date(NOW - 1_000 * seconds).toISOString();
 
 /**
- * The traffic of 10 calls a second, of which those of some steps are rejected.
+ * The traffic of 10 calls per second, of which those of some steps are rejected.
  * @param {(age: number) => boolean} isRejected The newest step has the age 0.
  */
 function rejecting(isRejected) {
@@ -526,7 +526,7 @@ test("the admitted share is the measured one, and the limit is beside it", () =>
   assert.equal(detail(limited({ limit: quota, shedding: { ...shedding, cause: "outage" } }), NOW), "admits 45 %, outage");
   assert.equal(detail(limited({ shedding: undefined }), NOW), "admits 45 %, ramp");
   assert.match(meaning(limited({ limit: queue }), NOW), /^45 % of the calls pass.*overloaded\. The fleet may run about 12 calls at a time\.$/);
-  assert.match(meaning(limited({ limit: quota }), NOW), /overloaded\. Each replica may begin 4\.5 calls a second\.$/);
+  assert.match(meaning(limited({ limit: quota }), NOW), /overloaded\. Each replica may begin 4\.5 calls per second\.$/);
   assert.equal(happened(event("a", "shedding_started", { subtype: "shedding_started", shedding })), "Began to shed calls because of an overload");
 });
 

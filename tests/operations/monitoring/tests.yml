@@ -125,7 +125,7 @@ tests:
         exp_alerts:
           - exp_labels: { severity: warning, circuit: zone }
             exp_annotations: { summary: "30% of the calls of circuit zone fail" }
-  # The wrong requests of an adaptive circuit do not count, unless they are an incident.
+  # The client errors of an adaptive circuit do not count, unless they are an incident.
   - interval: 1m
     input_series:
       - { series: 'brama_circuit_calls_total{instance="1", circuit="lookup", outcome="failure"}', values: "0+90x20" }
@@ -148,7 +148,7 @@ tests:
         eval_time: 3m
         exp_alerts:
           - exp_labels: { severity: critical, circuit: model }
-            exp_annotations: { summary: "Circuit model has been getting only wrong requests for 3m 0s" }
+            exp_annotations: { summary: "Circuit model has been getting only client errors for 3m 0s" }
   # The cluster `lost` is down for two hours and returns with another id. `kept` restarts, one node of
   # `late` waits without an id, and `first` is installed.
   - interval: 1m

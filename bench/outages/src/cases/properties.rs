@@ -409,7 +409,7 @@ fn last_rejection(case: &Case, run: &Run) -> f64 {
 fn failing_times(case: &Case, records: &[Record]) -> Vec<Range<f64>> {
     let needed = (case.max_attempts()).max(if case.is_adaptive() { ADAPTIVE_RUN } else { 0 }) as usize;
     let is_failure = |record: &&Record| matches!(record.step, Step::Ended(ending) if ending.is_failure());
-    // For an adaptive circuit, the answer to a wrong request shows that the dependency works.
+    // For an adaptive circuit, the answer to a client error shows that the dependency works.
     let works = |ending| ending == Ending::Success || (ending == Ending::Invalid && case.is_adaptive());
     let without_success = records.split(|record| matches!(record.step, Step::Ended(ending) if works(ending)));
     let failing_time = |run: &[Record]| {

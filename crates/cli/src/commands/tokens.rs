@@ -45,7 +45,7 @@ pub(crate) struct Create {
     /// How long the token is valid, e.g. 90d; by default, until it is revoked
     #[arg(long, value_name = "TIME", value_parser = parse_lifetime)]
     expires: Option<Duration>,
-    /// Limit of calls a second on each node
+    /// Limit of calls per second on each node
     #[arg(long, value_name = "N", default_value_t = 0, hide_default_value = true)]
     max_calls_per_second: u32,
     /// Register no circuit while the token's scopes have this many; not for the role admin

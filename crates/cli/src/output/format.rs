@@ -169,7 +169,7 @@ fn closed_state(circuit: &v1::Circuit, policy: &v1::EffectivePolicy, now: System
         .as_ref()
         .is_some_and(|incident| incident.rule == "wrong_requests")
     {
-        return text + ", only wrong requests";
+        return text + ", only client errors";
     }
     if let Some(unanswered) = &circuit.unanswered {
         let (cancelled, running) = (unanswered.cancelled, unanswered.running);
@@ -241,9 +241,9 @@ pub(crate) fn shedding(shedding: &v1::Shedding, measured: Option<f64>, is_down: 
         }
         (true, _, true) => return format!("admits all calls, but none has succeeded since the {cause}"),
         (true, _, false) => return format!("admits all calls again after an {cause}"),
-        (false, Some(measured), _) => share(measured),
-        (false, None, true) => "a trickle".to_owned(),
-        (false, None, false) => "a part".to_owned(),
+        (false, Some(measured), _) => share(measured) + " of the calls",
+        (false, None, true) => "only probe traffic".to_owned(),
+        (false, None, false) => "a part of the calls".to_owned(),
     };
     let capacity = shedding
         .capacity
@@ -254,7 +254,7 @@ pub(crate) fn shedding(shedding: &v1::Shedding, measured: Option<f64>, is_down: 
         ""
     };
     format!(
-        "admits {share} of the calls ({cause}{}){throttles}",
+        "admits {share} ({cause}{}){throttles}",
         capacity.unwrap_or_default()
     )
 }

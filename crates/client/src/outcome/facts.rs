@@ -168,7 +168,7 @@ fn variant(error_type: &str, fields: &str) -> Option<String> {
 }
 
 /// Adds the facts of an error's text to those of its fields. If they name different statuses, the
-/// higher one counts, so that a wrong request hides no error of the server.
+/// higher one counts, so that a client error hides no error of the server.
 fn joined(mut facts: Facts, of_text: Facts) -> Facts {
     if (1..of_text.status).contains(&facts.status) {
         facts.codes.clear();

@@ -70,7 +70,7 @@ pub(super) struct Outage {
     requests: f64,
     /// Whether a silence came before the last report with rejections.
     follows_silence: bool,
-    /// Whether a call has succeeded, or has got the answer to a wrong request.
+    /// Whether a call has succeeded, or has got the answer to a client error.
     has_answer: bool,
     /// When admitted calls last ended.
     ended_at: ClusterTime,
@@ -253,7 +253,7 @@ impl Outage {
 
 // The questions.
 impl Outage {
-    /// Whether a call has succeeded, or has got the answer to a wrong request.
+    /// Whether a call has succeeded, or has got the answer to a client error.
     pub(super) fn has_answer(&self) -> bool {
         self.has_answer
     }

@@ -105,7 +105,7 @@ struct FailingRun<'a> {
     evaluation: &'a Evaluation<'a>,
     fleet: &'a Fleet<'a>,
     began_at: ClusterTime,
-    /// The last failure of a client, unless its run ends with a wrong request.
+    /// The last failure of a client, unless its run ends with a client error.
     failed_at: Option<ClusterTime>,
     /// Until when the failures can be a blip.
     blip_ends_at: ClusterTime,

@@ -42,7 +42,7 @@ impl Cancelled {
     }
 }
 
-/// The calls of a fleet in some seconds. A wrong request counts as ignored.
+/// The calls of a fleet in some seconds. A client error counts as ignored.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Tally {
     pub(super) time: f64,

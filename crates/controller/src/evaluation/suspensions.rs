@@ -40,7 +40,7 @@ const JITTER_DIVISOR: u64 = 4;
 /// With `adaptive`: what explains the run of one client.
 #[derive(PartialEq)]
 enum RunCause {
-    /// The run meets its rule only through wrong requests.
+    /// The run meets its rule only through client errors.
     WrongRequests,
     /// The run is shorter than a call, so successes can still be on their way.
     PendingCalls,

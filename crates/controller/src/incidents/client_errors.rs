@@ -25,9 +25,9 @@ use crate::{Rule, Tuning};
 
 /// The fewest successes that are regular. Fewer can be a test or a single job.
 const MIN_REGULAR_SUCCESSES: f32 = 10.0;
-/// The fewest wrong requests that are an incident. Fewer can be the mistake of one user.
+/// The fewest client errors that are an incident. Fewer can be the mistake of one user.
 const MIN_WRONG_REQUESTS: u64 = 10;
-/// The usual number of wrong requests is raised by this many for each success, as if a third of
+/// The usual number of client errors is raised by this many for each success, as if a third of
 /// all calls had been wrong.
 const ASSUMED_WRONG_PER_SUCCESS: f32 = 0.5;
 /// The counts are halved at this many successes, so that they follow a change.
@@ -36,18 +36,18 @@ const REMEMBERED_SUCCESSES: f32 = 1000.0;
 /// The usual answers are stored again when their successes have grown by this factor. So a healthy
 /// circuit stores them about three times in its life.
 const STORED_GROWTH: f32 = 8.0;
-/// They are also stored again when the wrong requests for each success have changed by this factor.
+/// They are also stored again when the client errors for each success have changed by this factor.
 const STORED_SHARE_CHANGE: f32 = 2.0;
-/// After an outage that only a wrong request has ended, an incident needs this many milliseconds of
-/// wrong requests. A pager then takes both incidents as one.
+/// After an outage that only a client error has ended, an incident needs this many milliseconds of
+/// client errors. A pager then takes both incidents as one.
 const AFTER_OUTAGE_MS: u64 = 10_000;
 
-/// The successes and the wrong requests of a fleet, or of one of its services.
+/// The successes and the client errors of a fleet, or of one of its services.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct WrongRequests {
     /// The successes before the current run.
     successes: f32,
-    /// The wrong requests between those successes.
+    /// The client errors between those successes.
     usual: f32,
     history: History,
     /// The time of the last success that this controller has seen.
@@ -91,7 +91,7 @@ impl History {
     }
 }
 
-/// Why the incident of wrong requests ends.
+/// Why the incident of client errors ends.
 enum EndCase {
     /// A call has succeeded, or has got a routine answer.
     Answered,
@@ -99,26 +99,26 @@ enum EndCase {
     Silence { ms: u64 },
 }
 
-/// The wrong requests since the last success or routine answer.
+/// The client errors since the last success or routine answer.
 #[derive(Clone, Debug, Default)]
 struct Run {
     count: u64,
     /// The time in which they came, in milliseconds. A pause counts as [`PAUSE_MS`].
     active_ms: u64,
     longest_pause_ms: u64,
-    /// The time of the last wrong request.
+    /// The time of the last client error.
     last_at: ClusterTime,
     /// The earliest time at which a report causes the next evaluation.
     evaluate_at: ClusterTime,
     /// The session that has made all of them. `None`: several have.
     only_client: Option<u128>,
-    /// The status of the last wrong requests that were no failures.
+    /// The status of the last client errors that were no failures.
     status: Option<u16>,
     /// Whether the run has had an incident.
     has_paged: bool,
 }
 
-/// The wrong requests that are expected beside so many successes.
+/// The client errors that are expected beside so many successes.
 fn expected_wrong(successes: f32, wrong: f32) -> f32 {
     wrong + successes * ASSUMED_WRONG_PER_SUCCESS + 1.0
 }
@@ -204,7 +204,7 @@ impl WrongRequests {
         size_of::<Self>() + self.run.as_deref().map_or(0, size_of_val)
     }
 
-    /// When a report last had a success or a wrong request.
+    /// When a report last had a success or a client error.
     pub(super) fn active_at(&self) -> ClusterTime {
         (self.run.as_ref()).map_or(self.succeeded_at, |run| run.last_at)
     }
@@ -267,7 +267,7 @@ impl WrongRequests {
     }
 
     fn count_answers(&mut self, successes: u64, wrong: u64, tuning: &Tuning, at: ClusterTime) {
-        // The wrong requests of an incident must not explain those of the next one.
+        // The client errors of an incident must not explain those of the next one.
         let earlier = self.run.take().filter(|run| !run.has_paged);
         self.usual += earlier.map_or(0.0, |run| run.count as f32) + wrong as f32;
         if successes == 0 {
@@ -282,7 +282,7 @@ impl WrongRequests {
         }
     }
 
-    /// The probability of `count` wrong requests without a success: `(w / (w + count))^successes`.
+    /// The probability of `count` client errors without a success: `(w / (w + count))^successes`.
     /// `w` is their usual number, raised by [`ASSUMED_WRONG_PER_SUCCESS`].
     fn chance_of(&self, count: u64) -> f64 {
         let usual = f64::from(expected_wrong(self.successes, self.usual));
@@ -299,7 +299,7 @@ impl WrongRequests {
         self.answered_in == Some(circuit.generation)
     }
 
-    /// Begins or ends the incident of wrong requests, or confirms the recovery from an outage.
+    /// Begins or ends the incident of client errors, or confirms the recovery from an outage.
     /// `service`: the one whose calls these are, or `None` for the fleet.
     pub(crate) fn evaluate(&mut self, service: Option<&Name>, evaluation: &mut Evaluation) {
         let circuit = evaluation.circuit;
@@ -333,7 +333,7 @@ impl WrongRequests {
         if !self.run.as_deref().is_some_and(is_incident) {
             return;
         }
-        // One replica can send wrong requests while the others only call seldom.
+        // One replica can send client errors while the others only call seldom.
         let is_served = |client: &Client| client.run.is_none() && client.success_status.is_none();
         if service.is_none()
             && only_client.is_some()

@@ -41,7 +41,7 @@ pub(super) struct UnansweredCalls {
     /// The length and the end of the last two gaps that an answer has ended, the newest first.
     /// A single one can have been a hang, so the shorter one is the usual gap.
     ended: [(u64, ClusterTime); 2],
-    /// The time of the last answer: a success or a wrong request.
+    /// The time of the last answer: a success or a client error.
     answered_at: ClusterTime,
     /// The time of the last report with a failure or with unanswered calls.
     troubled_at: ClusterTime,

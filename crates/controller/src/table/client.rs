@@ -142,7 +142,7 @@ impl Client {
         )
     }
 
-    /// The length of the client's run, without wrong requests.
+    /// The length of the client's run, without client errors.
     pub(crate) fn failures(&self) -> u64 {
         self.run.as_ref().map_or(0, |run| run.failures - run.invalid)
     }
@@ -179,7 +179,7 @@ impl Client {
         self.succeeded.map(|span| span.last)
     }
 
-    /// Whether the last failures of the client answer wrong requests, so the dependency works.
+    /// Whether the last failures of the client answer client errors, so the dependency works.
     pub(crate) fn ends_with_wrong_requests(&self) -> bool {
         self.run.as_ref().is_some_and(|run| run.ends_invalid)
     }

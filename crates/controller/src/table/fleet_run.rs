@@ -35,7 +35,7 @@ pub(crate) enum Start {
     WithoutSampling(ClusterTime),
 }
 
-/// The last failures of a report, without wrong requests.
+/// The last failures of a report, without client errors.
 pub(super) struct NewFailures {
     pub(super) all: u64,
     /// The part of `all` that the state machine counts.

@@ -15,7 +15,7 @@ pub(crate) struct Run {
     pub(crate) failures: u64,
     /// The failures of each class that has a rule of its own, and of all others (`None`).
     by_class: Vec<(Option<Name>, u64)>,
-    /// The failures that answer a wrong request, such as a 404.
+    /// The failures that answer a client error, such as a 404.
     pub(crate) invalid: u64,
     /// With `adaptive`: the failures that a rate limit has refused.
     pub(crate) rate_limited: u64,
@@ -23,7 +23,7 @@ pub(crate) struct Run {
     pub(crate) long_refusals: u64,
     /// The end of the last stated time.
     pub(crate) retry_at: ClusterTime,
-    /// Whether all failures of the last report answer a wrong request.
+    /// Whether all failures of the last report answer a client error.
     pub(crate) ends_invalid: bool,
     /// [`ReportedCalls::failure_status`] of the last report.
     pub(crate) status: Option<u16>,

@@ -258,7 +258,7 @@ impl Circuit {
         self.rule_state.as_ref()?.client_errors.as_deref()
     }
 
-    /// The time of the last report with a success that was no wrong request.
+    /// The time of the last report with a success that was no client error.
     pub(crate) fn last_served_at(&self) -> Option<ClusterTime> {
         (self.client_errors())
             .map_or(self.last_success_at, |totals| totals.served_at)

@@ -12,7 +12,7 @@
 //! - The *sampled* calls are the random part that counts for a large fleet's *run* of failures in a
 //!   row.
 //!
-//! A *wrong request* is a failure such as a 404, which shows that the dependency is
+//! A *client error* is a failure such as a 404, which shows that the dependency is
 //! reachable. The rules *spare* it: it neither continues nor ends a run, and is no failure for the
 //! window. Below feature level 15, only the built-in `max_attempts` of `adaptive` does so.
 
@@ -64,7 +64,7 @@ pub(super) struct RuleInput<'a> {
     pub(super) meanings: Meanings,
     /// Those among the successes that have ended.
     pub(super) client_errors: ClientErrors,
-    /// The part of `client_errors` that counts as wrong requests.
+    /// The part of `client_errors` that counts as client errors.
     pub(super) wrong_responses: Option<WrongResponses>,
 }
 
@@ -214,7 +214,7 @@ impl<'a> RuleInput<'a> {
         input
     }
 
-    /// The number of successes that have ended, and were no wrong requests.
+    /// The number of successes that have ended, and were no client errors.
     pub(super) fn served(&self) -> u64 {
         let wrong = self.wrong_responses.map_or(0, |wrong| wrong.count);
         self.ended().summary.successes.saturating_sub(wrong)
@@ -232,7 +232,7 @@ impl<'a> RuleInput<'a> {
         [of_successes, of_failures]
     }
 
-    /// The number of wrong requests that do not count for `max_attempts`.
+    /// The number of client errors that do not count for `max_attempts`.
     pub(super) fn spared(&self, rules: Rules<'_>) -> u64 {
         match rules.spares_wrong_requests {
             true => self.meanings.wrong,
@@ -240,12 +240,12 @@ impl<'a> RuleInput<'a> {
         }
     }
 
-    /// The number of wrong requests that count for no rule of any policy.
+    /// The number of client errors that count for no rule of any policy.
     fn spared_by_facts(&self, rules: Rules<'_>) -> u64 {
         self.meanings.wrong_by_facts * u64::from(rules.level.spares_client_errors())
     }
 
-    /// The number of wrong requests, as the status and the controller get it.
+    /// The number of client errors, as the status and the controller get it.
     pub(super) fn wrong_requests(&self, rules: Rules<'_>) -> u64 {
         match rules.policy.adaptive {
             true => self.meanings.wrong,
@@ -253,7 +253,7 @@ impl<'a> RuleInput<'a> {
         }
     }
 
-    /// Whether the item fails no probe, because all its failures are wrong requests that no rule
+    /// Whether the item fails no probe, because all its failures are client errors that no rule
     /// counts.
     pub(super) fn has_only_answers(&self, rules: Rules<'_>) -> bool {
         let calls = &self.calls.summary;
@@ -414,7 +414,7 @@ impl<'a> RuleInput<'a> {
     }
 }
 
-/// The responses that are wrong requests. Routine ones are not, nor those of an ignored class.
+/// The responses that are client errors. Routine ones are not, nor those of an ignored class.
 fn wrong_responses(all: &ClientErrors, policy: &EffectivePolicy) -> Option<WrongResponses> {
     let finding = Finding {
         meaning: Meaning::WrongRequest,

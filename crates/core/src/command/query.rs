@@ -102,7 +102,7 @@ pub struct CircuitStatus {
     /// The meaning and the code of the last failure, if it had facts or the circuit is adaptive.
     #[serde(with = "crate::feature_level::since_11")]
     pub last_finding: Option<Finding>,
-    /// The failures that were wrong requests, slow or not.
+    /// The failures that were client errors, slow or not.
     #[serde(with = "crate::feature_level::since_12")]
     pub wrong_requests: u64,
     /// The successes that were responses with a 4xx, for the first 16 statuses.

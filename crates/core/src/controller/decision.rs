@@ -109,11 +109,11 @@ pub enum Action {
     Measure(LimitEffect),
     /// Begins the incident of a closed circuit that sheds nothing, unless the circuit has one.
     BeginIncident {
-        /// Suspensions, wrong requests or unanswered calls.
+        /// Suspensions, client errors or unanswered calls.
         trigger: Trigger,
         /// See [`Incident::service`](crate::event::incident::Incident).
         service: Option<Name>,
-        /// The status of the wrong requests, if they are [successes](crate::report::ClientErrors).
+        /// The status of the client errors, if they are [successes](crate::report::ClientErrors).
         #[serde(with = "crate::feature_level::since_14")]
         status: Option<u16>,
     },
@@ -182,7 +182,7 @@ pub struct Shed {
     /// sets the advice of rejections, and delays no call.
     #[serde(with = "crate::feature_level::since_12")]
     pub retry_at: Option<ClusterTime>,
-    /// For a stop: whether the circuit had regular successes. A wrong request then ends the stop,
+    /// For a stop: whether the circuit had regular successes. A client error then ends the stop,
     /// but only a success ends its incident.
     #[serde(with = "crate::feature_level::since_12")]
     pub needs_success: bool,

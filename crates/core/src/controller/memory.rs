@@ -29,7 +29,7 @@ pub struct Memory {
 pub struct UsualAnswers {
     /// The last successes.
     pub successes: u16,
-    /// The wrong requests between them.
+    /// The client errors between them.
     pub wrong_requests: u32,
     /// Whether the successes were too many, and too far apart, to be those of a test.
     pub are_regular: bool,
@@ -38,7 +38,7 @@ pub struct UsualAnswers {
 /// The measurements that lead to a page, or that will end one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
-    /// Set while only wrong requests arrive.
+    /// Set while only client errors arrive.
     pub wrong_run: Option<WrongRun>,
     /// Set while suspensions reject most calls.
     pub loss: Option<Loss>,
@@ -46,7 +46,7 @@ pub struct Trouble {
     pub throttling: Option<Throttling>,
 }
 
-/// The wrong requests since the last success.
+/// The client errors since the last success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WrongRun {
     /// Their number.

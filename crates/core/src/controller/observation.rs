@@ -69,7 +69,7 @@ pub struct ReportedCalls {
     pub window: Option<Window>,
     /// The option `window_per_client`.
     pub window_per_client: bool,
-    /// The wrong requests among the calls.
+    /// The client errors among the calls.
     pub wrong: WrongCalls,
     /// Set if the item says only that the client gets no answers.
     pub unanswered: Option<Unanswered>,
@@ -112,7 +112,7 @@ pub struct AdaptiveCalls {
     pub slow_ms: u64,
 }
 
-/// The [client errors](crate::report::ClientErrors) of an item that count as wrong requests.
+/// The [client errors](crate::report::ClientErrors) of an item that count as client errors.
 #[derive(Clone, Copy, Debug)]
 pub struct WrongResponses {
     /// Their number.

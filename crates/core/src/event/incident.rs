@@ -1,6 +1,6 @@
 //! Incidents: the time from the first opening of a circuit until it closes or is removed.
 //! The shedding of an adaptive circuit is an incident, too, and so are lasting suspensions and a
-//! minute with only wrong requests or without any answer.
+//! minute with only client errors or without any answer.
 //!
 //! An incident follows the state that a circuit has by its policy, also underneath a mode.
 
@@ -44,7 +44,7 @@ pub struct Incident {
     /// What the fleet got before and under its limits. `None`: none was measured.
     #[serde(with = "crate::feature_level::since_11")]
     pub limit_effect: Option<Box<LimitEffect>>,
-    /// The service whose calls suspensions reject, or that gets only wrong requests. `None`: the
+    /// The service whose calls suspensions reject, or that gets only client errors. `None`: the
     /// incident is that of the whole fleet.
     #[serde(with = "crate::feature_level::since_12")]
     pub service: Option<Name>,
@@ -122,7 +122,7 @@ pub enum Trigger {
     Shedding(Shedding),
     /// Suspensions reject most calls of the fleet, or of [`Incident::service`].
     Suspension(SuspendedFleet),
-    /// The fleet, or [`Incident::service`], had successes and gets only wrong requests. All calls
+    /// The fleet, or [`Incident::service`], had successes and gets only client errors. All calls
     /// still pass.
     WrongRequests {
         /// Their number since the last success.

@@ -1,6 +1,6 @@
 //! Begins and ends the incidents of a closed circuit that sheds nothing.
 //!
-//! The controller says when suspensions last, when only wrong requests are left, or when no call
+//! The controller says when suspensions last, when only client errors are left, or when no call
 //! is answered. Such an incident hides no other one: it ends right before an opening or a shedding
 //! begins its own.
 
@@ -18,7 +18,7 @@ const UNANSWERED: &str =
 
 impl Machine {
     /// Does nothing if the circuit has an incident or a mode, or if the trigger does not fit it.
-    /// `status`: that of wrong requests which were no failures.
+    /// `status`: that of client errors which were no failures.
     pub(super) fn begin_closed_incident(
         &mut self,
         id: CircuitId,

@@ -59,7 +59,7 @@ pub struct ControlledCircuit<'a> {
     pub describes_incidents: bool,
     /// Whether clients obey a mode in place of the decisions.
     pub has_mode: bool,
-    /// Whether the feature level has the incidents of lost calls and of wrong requests.
+    /// Whether the feature level has the incidents of lost calls and of client errors.
     pub has_incidents_while_closed: bool,
     /// What its status says about unanswered calls.
     pub no_answers: Option<NoAnswers>,
@@ -67,7 +67,7 @@ pub struct ControlledCircuit<'a> {
     pub needs_success: bool,
     /// Whether its incident is that of a rate limit, and [`Action::EndThrottling`] can end it.
     pub is_throttled: bool,
-    /// The time of the last report with a success that was no wrong request.
+    /// The time of the last report with a success that was no client error.
     pub last_success_at: Option<ClusterTime>,
     /// The times in which clients could not report.
     pub stalls: &'a Stalls,

@@ -163,7 +163,7 @@ impl<'a> CircuitHealth<'a> {
         self.0.failed_calls()
     }
 
-    /// The failed calls that were wrong requests while the policy was adaptive.
+    /// The failed calls that were client errors while the policy was adaptive.
     pub fn wrong_requests(self) -> u64 {
         self.0.rule_state.as_ref().map_or(0, |state| state.wrong_requests)
     }

@@ -31,7 +31,7 @@ impl Machine {
         }
     }
 
-    /// The time of the last report of a circuit with a success that was no wrong request.
+    /// The time of the last report of a circuit with a success that was no client error.
     pub fn last_success_at(&self, id: CircuitId) -> Option<ClusterTime> {
         self.circuits.get(id)?.last_served_at()
     }

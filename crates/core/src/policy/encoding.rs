@@ -2,8 +2,8 @@
 //!
 //! Feature level 1 stores such a list as positions among the options that it had. Level 3 added a
 //! second list for all later options, in another place of the same record. Stored bytes never
-//! change, so this module splits a list when it writes, and joins the parts when it reads. Other code
-//! sees a single list.
+//! change, so this module splits a list when it writes, and joins the parts when it reads. Other
+//! code sees a single list.
 
 use std::fmt;
 use std::sync::Arc;

@@ -107,7 +107,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// Whether it is a wrong request that a correct program can get for hours, as when it polls an
+    /// Whether it is a client error that a correct program can get for hours, as when it polls an
     /// empty queue: a missing row, a cache miss, a duplicate key or a taken lock.
     pub(crate) fn is_routine(&self, class: Option<&str>) -> bool {
         let code = self.code.as_deref();
@@ -154,7 +154,7 @@ impl Facts {
     }
 
     /// What the failure means. A group has the finding of its first member of the gravest meaning,
-    /// so it is a wrong request only if all members are.
+    /// so it is a client error only if all members are.
     pub fn judge(&self) -> Finding {
         let unread = (self.members.len() > MAX_MEMBERS).then(|| Finding::unnamed(Meaning::Failure));
         let members = self.members.iter().take(MAX_MEMBERS).map(Self::judge_chain);

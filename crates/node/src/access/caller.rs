@@ -142,7 +142,7 @@ impl Caller {
         limit.count().map_err(|retry_after| {
             let per_second = self.rights().map_or(0, |rights| rights.max_calls_per_second);
             let text = format!(
-                "{} has reached its limit of {per_second} calls a second on this node",
+                "{} has reached its limit of {per_second} calls per second on this node",
                 self.grant
             );
             errors::overloaded(text, retry_after)

@@ -85,7 +85,7 @@ fn choose<'a>(
     )
 }
 
-/// An adaptive circuit has its series from 0 on, so that a rate includes the first wrong requests.
+/// An adaptive circuit has its series from 0 on, so that a rate includes the first client errors.
 /// Other circuits get one when they need it, because most never do.
 fn write_wrong_requests(
     encoder: &mut Encoder<'_>,
@@ -97,7 +97,7 @@ fn write_wrong_requests(
         (circuits.iter()).filter(|circuit| circuit.wrong_requests() > 0 || is_adaptive(circuit.name()));
     encoder.counters(
         "brama_circuit_wrong_requests_total",
-        "Failed calls that were wrong requests, such as a 404",
+        "Failed calls that were client errors, such as a 404",
         ["scope", "circuit"],
         shown.map(|circuit| {
             let name = circuit.name();

@@ -105,7 +105,7 @@ struct Series {
 }
 
 /// Calls, the failed and the slow ones among them, rejected calls, the ignored ones among the
-/// calls, and the wrong requests among the failed ones.
+/// calls, and the client errors among the failed ones.
 pub(super) type Counts = [u64; 6];
 
 /// The time and the generation of the report with which a circuit was found.
@@ -349,7 +349,7 @@ impl Traffic {
         now: ClusterTime,
     ) {
         let [_, failures, slow, rejected, ..] = counts;
-        // Events do not count wrong requests, so these get their share of all failures.
+        // Events do not count client errors, so these get their share of all failures.
         counts[5] = failures.saturating_mul(circuit.wrong_requests()) / circuit.failed_calls().max(1);
         let limit = if failures > 0 || slow > 0 || rejected > 0 {
             MAX_WITH_FAILING

@@ -168,7 +168,7 @@ pub fn cause_text(incident: &Incident) -> String {
             )
         }
         (Trigger::WrongRequests { count }, Some(service)) => {
-            format!("{count} wrong requests and no success of {service} for a minute")
+            format!("{count} client errors and no success of {service} for a minute")
         }
         (trigger, _) => trigger_text(trigger),
     }
@@ -190,7 +190,7 @@ pub fn trigger_text(trigger: &Trigger) -> String {
             );
         }
         Trigger::WrongRequests { count } => {
-            return format!("{count} wrong requests and no success for a minute");
+            return format!("{count} client errors and no success for a minute");
         }
         Trigger::Unanswered { count } => return format!("{count} calls and no answer for a minute"),
         _ => return "opened before the upgrade".to_owned(),

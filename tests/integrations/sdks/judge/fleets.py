@@ -115,7 +115,7 @@ def check(library: Library, rows: Sequence[Row], plain: int) -> Iterator[tuple[s
     with ExitStack() as owner:
         drivers = [library.start_driver(owner) for _ in range(_CLIENTS)]
         if wrong := [row.answer for row in rows if row.meaning == "wrong_request"]:
-            yield "wrong requests", _wrong_requests(library, drivers, wrong, _RATE)
+            yield "client errors", _wrong_requests(library, drivers, wrong, _RATE)
             yield "one quiet client", _wrong_requests(library, drivers[:1], wrong, _QUIET_RATE)
         for row in rows:
             if row.meaning == "throttled":

@@ -36,7 +36,7 @@ Three simulated services call eight dependencies:
 struct Service {
     name: &'static str,
     replicas: usize,
-    /// With the calls a second of each replica.
+    /// With the calls per second of each replica.
     dependencies: &'static [(Dependency, f64)],
 }
 
@@ -94,7 +94,7 @@ enum Fault {
     FromHost(&'static str),
     /// All calls of the replicas whose hosts end like this fail.
     FromZone(&'static str),
-    /// The dependency can answer so many calls a second. With more, it answers fewer.
+    /// The dependency can answer so many calls per second. With more, it answers fewer.
     Overload(f64),
 }
 
@@ -105,7 +105,7 @@ struct Load(Cell<(f64, Duration)>);
 impl Load {
     const MEMORY: f64 = 0.5;
 
-    /// Adds a call, and returns the calls a second.
+    /// Adds a call, and returns the calls per second.
     fn add(&self, elapsed: Duration) -> f64 {
         let (calls, at) = self.0.get();
         let left = calls * (-elapsed.saturating_sub(at).as_secs_f64() / Self::MEMORY).exp();
@@ -180,7 +180,7 @@ impl Demo {
 
 struct Replica {
     host: String,
-    /// With the calls a second.
+    /// With the calls per second.
     circuits: Vec<(Circuit, Fault, f64)>,
 }
 

@@ -99,7 +99,7 @@ pub(super) fn answer_in_text(text: &str) -> Option<(&str, Facts)> {
         .find_map(|(end, name)| Some((text.strip_suffix(end)?, of_type(name, 0))))
 }
 
-/// What replaces the text of a wrong request, because a database quotes the values that it refuses.
+/// What replaces the text of a client error, because a database quotes the values that it refuses.
 /// `None`: the text can stay.
 pub(crate) fn refusal(facts: &Facts, error_type: Option<&str>) -> Option<String> {
     let mut chains = facts.members.iter().chain([facts]);

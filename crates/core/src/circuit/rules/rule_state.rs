@@ -41,7 +41,7 @@ pub(crate) struct RuleState {
     /// Only with `min_reporters` and a rate, from the first failure on.
     #[serde(with = "crate::feature_level::since_8")]
     pub(crate) shares: Option<Box<WindowShares>>,
-    /// The failures that were wrong requests. Below feature level 15, only with `adaptive`.
+    /// The failures that were client errors. Below feature level 15, only with `adaptive`.
     #[serde(with = "crate::feature_level::since_12")]
     pub(crate) wrong_requests: u64,
     /// From the first success on that was a response with a 4xx.
@@ -53,7 +53,7 @@ pub(crate) struct RuleState {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ClientErrorTotals {
     pub(crate) counts: ClientErrors,
-    /// The time of the last report with a success that was no wrong request.
+    /// The time of the last report with a success that was no client error.
     pub(crate) served_at: OptionalTime,
 }
 

@@ -140,7 +140,7 @@ pub(super) const ROUTINE: &[&str] = &[
     "NoSuchKey",
 ];
 
-/// Slack's wrong requests, which have the status 200 or none. Beside another status, the same words
+/// Slack's client errors, which have the status 200 or none. Beside another status, the same words
 /// can mean a failure: a 401 with `user_not_found` is a deleted account.
 pub(super) const SLACK: &[&str] = &[
     "already_archived",

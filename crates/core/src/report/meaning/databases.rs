@@ -120,7 +120,7 @@ pub(super) fn knows(code: &str) -> bool {
     answer_with(code).is_some()
 }
 
-/// Whether the code of a wrong request is that of a database, and blames neither a value nor a row.
+/// Whether the code of a client error is that of a database, and blames neither a value nor a row.
 pub(super) fn is_routine(code: &str) -> bool {
     answer_with(code).is_some_and(|answer| ![INVALID_VALUE.name, INVALID_ROW.name].contains(&answer.name))
 }

@@ -129,7 +129,7 @@ fn summary(change: &Change) -> String {
                     Trigger::Suspension(_) if is_of_most_clients(incident) =>
                         "rejects the calls of most clients",
                     Trigger::Suspension(_) => "rejects most calls",
-                    Trigger::WrongRequests { .. } => "gets only wrong requests",
+                    Trigger::WrongRequests { .. } => "gets only client errors",
                     Trigger::Unanswered { .. } => "gets no answers",
                     _ => "opened",
                 },

@@ -1,4 +1,4 @@
-//! What the failures of an adaptive circuit mean. The model's only wrong request is a 404.
+//! What the failures of an adaptive circuit mean. The model's only client error is a 404.
 
 use brama_core::report::Outcome;
 use brama_core::report::meaning::{Finding, Meaning};
