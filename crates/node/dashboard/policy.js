@@ -165,7 +165,7 @@ const SUBJECTS = [
       ["min_reporters", "min_reporters", "Clients from which the failures must come", COUNT],
     ],
   ],
-  ["Under a limit", [["background_services", "background_services", "Services that yield first", SERVICES]]],
+  ["Under a limit", [["background_services", "background_services", "Services to deprioritize", SERVICES]]],
   [
     "Rates and slow calls",
     [

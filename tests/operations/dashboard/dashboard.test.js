@@ -283,12 +283,12 @@ test("several circuits change together, after the dialog has listed them", async
   await dialog.getByLabel("Change", { exact: true }).selectOption("configure");
   await dialog.getByLabel("How long the circuit stays open").fill("33s");
   await dialog.getByText("Under a limit").click();
-  await dialog.getByLabel("Services that yield first").fill('reindex, "a,b"');
+  await dialog.getByLabel("Services to deprioritize").fill('reindex, "a,b"');
   await dialog.getByRole("button", { name: "Change the policy of 12 circuits" }).click();
   await page.getByText("12 circuits changed.").waitFor();
   await page.getByRole("link", { name: "b12" }).click();
   await page.getByRole("row", { name: "How long the circuit stays open 33s this circuit" }).waitFor();
-  await page.getByRole("row", { name: 'Services that yield first "a,b", reindex this circuit' }).waitFor();
+  await page.getByRole("row", { name: 'Services to deprioritize "a,b", reindex this circuit' }).waitFor();
   await page.getByRole("row", { name: "Failures in a row that open the circuit 2 profile strict" }).waitFor();
   const nodes = await open("/cluster");
   await nodes.getByRole("row", { name: /strict scope bulk\*/ }).waitFor();

@@ -105,7 +105,7 @@ options! {
     /// Whether --minimum-calls and a window of calls grow with the number of clients
     WindowPerClient, window_per_client(bool), Kind::Switch, NINTH,
         window_per_client: bool = false;
-    /// Adaptive: the services that yield first under a limit, e.g. reindex,export, or none
+    /// Adaptive: the services to deprioritize first under a limit, e.g. reindex,export, or none
     BackgroundServices, background_services, Kind::Services, FOURTEENTH,
         background_services: Services = Services::new();
 }
