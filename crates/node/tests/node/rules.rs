@@ -357,7 +357,7 @@ async fn a_registration_replaces_all_options_whatever_its_vocabulary() {
         ..Default::default()
     };
     for vocabulary in [0, 5] {
-        let name = crate::common::name(&format!("client-{vocabulary}"));
+        let name = name(&format!("client-{vocabulary}"));
         cluster.register(0, &name, policy.clone()).await;
         let request = v1::RegisterRequest {
             name: Some(name.clone()),
