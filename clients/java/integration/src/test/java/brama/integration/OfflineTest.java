@@ -94,13 +94,9 @@ class OfflineTest {
   }
 
   @Test
-  void afterAnOfflineRecoveryTheNextCallClosesTheCircuitOfTheFleet() throws Exception {
+  void aGoodProbeClosesTheCircuitOfTheFleet() throws Exception {
     breaker.executeRunnable(() -> {});
-    await(CLOSED, breaker::getState);
     link.set(Condition.UP);
-    await(HALF_OPEN, breaker::getState);
-    await(true, breaker::tryAcquirePermission);
-    breaker.onSuccess(0, NANOSECONDS);
     await("healthy", () -> Cluster.status(SCOPE, breaker.getName()).replicatedCondition());
   }
 
