@@ -33,6 +33,7 @@ mod meanings;
 mod policy_changes;
 pub(crate) mod policy_source;
 pub(crate) mod probe_rules;
+pub mod rule_definitions;
 mod rule_input;
 pub(crate) mod rules;
 mod shown;

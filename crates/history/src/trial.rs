@@ -14,8 +14,13 @@
 //!                                          [possibility], [rules], [window]
 //! ```
 //!
-//! The rules here repeat those of `brama-core`, so change both together. `tests/history/twins.rs`
-//! compares them.
+//! The thresholds, windows and open periods come from the core's
+//! [definitions](brama_core::circuit::rule_definitions) and from the policy. This module adds only
+//! the bounds, and the transitions between them. `tests/history/twins.rs` checks its verdicts
+//! against a real state machine.
+//!
+//! Replaying a few chosen orders through the state machine would be no simpler. It also gives false
+//! verdicts, and takes 2 to 15 times as long.
 
 mod answer;
 mod bounds;

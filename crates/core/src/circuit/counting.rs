@@ -10,7 +10,8 @@
 
 use std::sync::Arc;
 
-use super::rule_input::{Reporter, RuleInput, longest_expiry};
+use super::rule_definitions::longest_expiry_ms;
+use super::rule_input::{Reporter, RuleInput};
 use super::rules::rule_state::ClientErrorTotals;
 use super::rules::{RuleEffect, run_limit};
 use super::{Circuit, OpenedBy, Rules, State, Transition};
@@ -227,7 +228,7 @@ impl Circuit {
         let asked = rules
             .now
             .plus_ms(ms)
-            .min(opened_at.plus_ms(longest_expiry(rules.policy)));
+            .min(opened_at.plus_ms(longest_expiry_ms(rules.policy)));
         let recent = self.generation - 1..=self.generation;
         let extends = asked > *expires_at && generation.is_none_or(|named| recent.contains(&named));
         if extends {

@@ -21,12 +21,12 @@ use std::borrow::Cow;
 use super::Rules;
 use super::fleet::Controlled;
 use super::meanings::{Failures, Meanings};
+use super::rule_definitions::longest_expiry_ms;
 use super::rules::classes::{FailuresCount, without_failures};
 use super::rules::run_limit;
 use crate::command::ReportItem;
 use crate::controller::observation::{AdaptiveCalls, ReportedCalls, WrongCalls, WrongResponses};
 use crate::feature_level::FeatureLevel;
-use crate::limits::MAX_EXPIRY_MS;
 use crate::policy::relevance::has_rate_rules;
 use crate::policy::{ClassRule, EffectivePolicy, Expiry, class_entry};
 use crate::report::meaning::{Finding, Meaning};
@@ -410,7 +410,7 @@ impl<'a> RuleInput<'a> {
     /// The open period that a failure asks for, limited by the policy.
     pub(super) fn retry_after(&self, policy: &EffectivePolicy) -> Option<Expiry> {
         let ms = self.retry_after_ms(policy)?;
-        Some(Expiry::Ms(ms.min(longest_expiry(policy))))
+        Some(Expiry::Ms(ms.min(longest_expiry_ms(policy))))
     }
 }
 
@@ -430,9 +430,4 @@ fn wrong_responses(all: &ClientErrors, policy: &EffectivePolicy) -> Option<Wrong
         status: wrong.commonest()?,
         count: wrong.total(),
     })
-}
-
-/// The longest open period that `retry_after` can cause, in milliseconds.
-pub(super) fn longest_expiry(policy: &EffectivePolicy) -> u64 {
-    policy.max_expiry_ms.unwrap_or(MAX_EXPIRY_MS)
 }

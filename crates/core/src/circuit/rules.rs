@@ -24,7 +24,8 @@ use self::reporters::{RunReporters, WITHOUT_SESSION, distinct};
 use super::counting::{EnoughReporters, Run, saturating_u32};
 use super::fleet::shedding::SheddingChange;
 use super::fleet::suspended::Suspended;
-use super::rule_input::{RuleInput, longest_expiry};
+use super::rule_definitions::longest_expiry_ms;
+use super::rule_input::RuleInput;
 use super::{Circuit, Rules, Transition};
 use crate::event::{Cause, DecidingRule, RuleKind};
 use crate::policy::{ClassRule, EffectivePolicy, Expiry};
@@ -398,7 +399,7 @@ impl Circuit {
                 kind: RuleKind::RetryAfter,
                 class: None,
                 figure: asked_ms as f64,
-                threshold: longest_expiry(policy) as f64,
+                threshold: longest_expiry_ms(policy) as f64,
                 calls: 0,
             },
             reporters: distinct(reporters.all().iter().copied()),

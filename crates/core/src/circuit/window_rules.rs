@@ -5,6 +5,7 @@
 //! window of calls is checked after each call, as far as the item gives the order of its calls.
 
 use super::fleet::worst_clients::sick_among_worst;
+use super::rule_definitions::{WINDOW_RULES, figure_if_met, minimum_calls, threshold};
 use super::rule_input::{Calls, RuleInput};
 use super::rules::reporters::distinct;
 use super::rules::rule_state::RuleState;
@@ -12,17 +13,9 @@ use super::rules::window::{WindowCounts, WindowOptions};
 use super::{MetRule, Rules};
 use crate::command::query::WindowFigures;
 use crate::event::{DecidingRule, RuleKind};
-use crate::policy::Window;
 use crate::policy::relevance::has_rate_rules;
 use crate::report::{Sample, Summary};
 use crate::types::time::OptionalTime;
-
-/// The rules for the calls in the window, in the order in which they are checked.
-const WINDOW_RULES: [RuleKind; 3] = [
-    RuleKind::FailureCount,
-    RuleKind::FailureRate,
-    RuleKind::SlowCallRate,
-];
 
 /// While a rate must be reached without the worst clients, a run of calls that replaces a whole
 /// window is checked this often. The shares of the clients change with each call.
@@ -328,8 +321,9 @@ fn until_next_rule(
         WINDOW_RULES.into_iter().any(begins)
     };
     let (mut low, mut high) = (1, run.calls.min(window.stride()));
-    if now.calls < minimum_calls(rules) {
-        high = high.min(minimum_calls(rules) - now.calls);
+    let minimum = minimum_calls(rules.policy, rules.level);
+    if now.calls < minimum {
+        high = high.min(minimum - now.calls);
     }
     if high > 1 && begins_to_hold(high) {
         while low < high {
@@ -363,35 +357,13 @@ fn waits(kind: RuleKind, window: &WindowCounts, rules: Rules<'_>) -> bool {
 #[inline]
 fn window_rule(kind: RuleKind, figures: &WindowFigures, rules: Rules<'_>) -> Option<(f64, f64)> {
     let policy = rules.policy;
+    let threshold = threshold(kind, policy)?;
     let slow = if policy.slow_as_failure { figures.slow } else { 0 };
-    let (counted, threshold) = match kind {
-        RuleKind::FailureCount => (
-            figures.reported_failures,
-            f64::from(policy.failure_count_threshold),
-        ),
-        RuleKind::FailureRate => (figures.failures + slow, policy.failure_rate_threshold),
-        _ if policy.slow_call_duration_ms == 0 => return None,
-        // An adaptive circuit sheds slow calls. The built-in threshold must not open it.
-        _ if policy.adaptive && policy.slow_call_rate_threshold >= 1.0 => return None,
-        _ => (figures.slow, policy.slow_call_rate_threshold),
+    let counted = match kind {
+        RuleKind::FailureCount => figures.reported_failures,
+        _ if figures.calls < minimum_calls(policy, rules.level) => return None,
+        RuleKind::FailureRate => figures.failures + slow,
+        _ => figures.slow,
     };
-    let is_rate = kind != RuleKind::FailureCount;
-    if threshold == 0.0 || (is_rate && figures.calls < minimum_calls(rules)) {
-        return None;
-    }
-    // The result of a division is the double that is closest to the exact value. So 7 of 100 calls
-    // reach the threshold 0.07, on every platform.
-    let figure = counted as f64 / if is_rate { figures.calls as f64 } else { 1.0 };
-    (figure >= threshold).then_some((figure, threshold))
-}
-
-/// The calls that rates need. A full window of calls is always enough. With buckets, it can have as
-/// few as nine tenths of its length.
-pub(super) fn minimum_calls(rules: Rules<'_>) -> u64 {
-    let full = match rules.policy.window {
-        Window::Calls(calls) if rules.level.has_exact_windows() => calls,
-        Window::Calls(calls) => calls - calls / 10,
-        Window::Ms(_) => u32::MAX,
-    };
-    rules.policy.minimum_calls.min(full).max(1).into()
+    Some((figure_if_met(kind, threshold, counted, figures.calls)?, threshold))
 }

@@ -1,8 +1,8 @@
 //! Decides whether the rules of the tried policy open a closed circuit in one step. They may open
 //! it if some possible order of the calls meets a rule, and they must if every order does.
 
+use brama_core::circuit::rule_definitions::longest_expiry_ms;
 use brama_core::event::{DecidingRule, RuleKind};
-use brama_core::limits::MAX_EXPIRY_MS;
 use brama_core::policy::{ClassRule, EffectivePolicy};
 use brama_core::{FeatureLevel, Name};
 
@@ -93,7 +93,7 @@ impl<'a> Rules<'a> {
                 kind: RuleKind::RetryAfter,
                 class: None,
                 figure: step.slice.retry_after_ms as f64,
-                threshold: self.policy.max_expiry_ms.unwrap_or(MAX_EXPIRY_MS) as f64,
+                threshold: longest_expiry_ms(self.policy) as f64,
                 calls: 0,
             }),
         });

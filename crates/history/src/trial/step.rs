@@ -3,7 +3,7 @@
 //! That can differ from the record. For example, the tried policy can ignore a class of failures,
 //! or have another limit for slow calls.
 
-use brama_core::limits::MAX_EXPIRY_MS;
+use brama_core::circuit::rule_definitions::longest_expiry_ms;
 use brama_core::policy::{ClassRule, EffectivePolicy, class_entry};
 use brama_core::report::{Sample, Summary};
 use brama_core::{FeatureLevel, Name};
@@ -121,7 +121,7 @@ impl<'a> Step<'a> {
         } else {
             any
         };
-        let longest = policy.max_expiry_ms.unwrap_or(MAX_EXPIRY_MS);
+        let longest = longest_expiry_ms(policy);
         let asked = slice.retry_after_ms.min(longest);
         let retry_after = match calls.unknown {
             Unknown::Nobody if asked == 0 || (slice.ended.failures == 0 && extra.failures == 0) => None,

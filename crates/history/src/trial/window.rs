@@ -9,6 +9,9 @@
 use std::collections::VecDeque;
 
 use brama_core::FeatureLevel;
+use brama_core::circuit::rule_definitions::{
+    BUCKETS, WINDOW_RULES, figure_if_met, minimum_calls, report_interval_ms, threshold,
+};
 use brama_core::event::{DecidingRule, RuleKind};
 use brama_core::policy::{EffectivePolicy, Window};
 
@@ -16,11 +19,6 @@ use super::TIMER_DELAY_MS;
 use super::bounds::Bounds;
 use super::rules::Finding;
 use super::step::{Bad, Counts, Step};
-
-/// A window of time moves by a tenth of its length.
-const BUCKETS: u64 = 10;
-/// The longest wait for reporters, in milliseconds.
-const MAX_WAIT_MS: u64 = 1000;
 
 /// A rule, and the steps that its window can have.
 pub(super) struct WindowRule {
@@ -51,64 +49,35 @@ struct Entry {
 impl WindowRule {
     /// The rules of a policy, in the order in which the cluster checks them.
     pub(super) fn all(policy: &EffectivePolicy, level: FeatureLevel) -> Vec<Self> {
-        let failed: &[Bad] = if policy.slow_as_failure {
-            &[Bad::FailedOrUnfinished, Bad::FailedOrSlow]
-        } else {
-            &[Bad::Failed]
-        };
-        let slow: &[Bad] = if policy.slow_call_duration_ms > 0 {
-            &[Bad::Slow]
-        } else {
-            &[]
-        };
-        let is_exact = level.has_exact_windows();
-        let (full, wait_ms) = match policy.window {
-            Window::Ms(ms) => (u32::MAX, (ms / BUCKETS).min(MAX_WAIT_MS)),
-            Window::Calls(calls) if is_exact => (calls, 0),
-            Window::Calls(calls) => (calls - calls / 10, 0),
-        };
-        let minimum_calls = policy.minimum_calls.min(full).max(1).into();
-        let rules = [
-            (
-                RuleKind::FailureCount,
-                policy.failure_count_threshold.into(),
-                failed,
-                0,
-                0,
-            ),
-            (
-                RuleKind::FailureRate,
-                policy.failure_rate_threshold,
-                failed,
-                minimum_calls,
-                wait_ms,
-            ),
-            (
-                RuleKind::SlowCallRate,
-                policy.slow_call_rate_threshold,
-                slow,
-                minimum_calls,
-                wait_ms,
-            ),
-        ];
-        let rules = rules
-            .into_iter()
-            .flat_map(|(kind, threshold, bad, minimum_calls, wait_ms)| {
-                bad.iter().map(move |&bad| Self {
-                    kind,
-                    bad,
-                    threshold,
-                    window: policy.window,
-                    minimum_calls,
-                    wait_ms,
-                    is_exact,
-                    entries: VecDeque::new(),
-                    first: 0,
-                    total: Counts::default(),
-                    wait_from: 0,
-                })
-            });
-        rules.filter(|rule| rule.threshold > 0.0).collect()
+        let mut rules = Vec::new();
+        for kind in WINDOW_RULES {
+            let Some(threshold) = threshold(kind, policy) else {
+                continue;
+            };
+            let counted: &[Bad] = match kind {
+                RuleKind::SlowCallRate => &[Bad::Slow],
+                _ if policy.slow_as_failure => &[Bad::FailedOrUnfinished, Bad::FailedOrSlow],
+                _ => &[Bad::Failed],
+            };
+            let is_rate = kind != RuleKind::FailureCount;
+            rules.extend(counted.iter().map(|&bad| Self {
+                kind,
+                bad,
+                threshold,
+                window: policy.window,
+                minimum_calls: if is_rate { minimum_calls(policy, level) } else { 0 },
+                wait_ms: match policy.window {
+                    Window::Ms(ms) if is_rate => report_interval_ms(ms),
+                    _ => 0,
+                },
+                is_exact: level.has_exact_windows(),
+                entries: VecDeque::new(),
+                first: 0,
+                total: Counts::default(),
+                wait_from: 0,
+            }));
+        }
+        rules
     }
 
     pub(super) fn kept_steps(&self) -> usize {
@@ -277,13 +246,7 @@ impl WindowRule {
 
     /// The figure and the calls, if they reach the threshold.
     fn holds(&self, bad: u64, calls: u64) -> Option<(f64, u64)> {
-        let figure = bad as f64
-            / if self.kind == RuleKind::FailureCount {
-                1.0
-            } else {
-                calls as f64
-            };
-        (figure >= self.threshold).then_some((figure, calls))
+        Some((figure_if_met(self.kind, self.threshold, bad, calls)?, calls))
     }
 
     /// Whether a wait that began at this time ends before anything after the step happens.

@@ -19,9 +19,9 @@
 
 use super::shares::Shares;
 use crate::circuit::Rules;
+use crate::circuit::rule_definitions::minimum_calls;
 use crate::circuit::rules::reporters::distinct;
 use crate::circuit::rules::window::WindowCounts;
-use crate::circuit::window_rules::minimum_calls;
 use crate::event::RuleKind;
 use crate::policy::Window;
 use crate::report::Sample;
@@ -70,8 +70,10 @@ pub(in crate::circuit) fn sick_among_worst(
     let needed = match policy.window {
         // A window of the last N calls has little room for the other clients if the worst ones have
         // filled it. So the others need at most `N / (min_reporters + 1)` calls.
-        Window::Calls(length) => minimum_calls(rules).min(length.div_ceil(policy.min_reporters + 1).into()),
-        Window::Ms(_) => minimum_calls(rules),
+        Window::Calls(length) => {
+            minimum_calls(policy, rules.level).min(length.div_ceil(policy.min_reporters + 1).into())
+        }
+        Window::Ms(_) => minimum_calls(policy, rules.level),
     };
     if calls >= needed && failed as f64 / calls as f64 >= threshold {
         return None;

@@ -12,16 +12,14 @@ mod last_calls;
 use serde::{Deserialize, Serialize};
 
 use self::last_calls::LastCalls;
+use crate::circuit::rule_definitions::{BUCKETS, report_interval_ms};
 use crate::command::query::WindowFigures;
 use crate::policy::{EffectivePolicy, Window};
 use crate::report::Sample;
 use crate::types::time::ClusterTime;
 
-const BUCKETS: u64 = 10;
 /// The largest count in a bucket. The sum of all buckets must fit in the same type.
 const MAX_COUNT: u32 = u32::MAX / BUCKETS as u32;
-/// Clients report at least this often, in milliseconds, and ten times in each time window.
-const REPORT_INTERVAL_MS: u64 = 1000;
 
 /// The counts of one circuit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -322,7 +320,7 @@ impl WindowCounts {
     }
 
     fn report_interval_ms(&self) -> u64 {
-        (u64::from(self.options.length) / BUCKETS).min(REPORT_INTERVAL_MS)
+        report_interval_ms(self.options.length.into())
     }
 
     /// Whether the window of the last item has failures or slow calls.
