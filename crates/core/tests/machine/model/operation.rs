@@ -81,6 +81,7 @@ pub(crate) enum Operation {
 
 /// Operations on modes, profiles and many circuits.
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "a test has only a few of these")]
 pub(crate) enum Control {
     SetMode(&'static str, Mode, Option<u64>, Option<&'static str>),
     /// The id, and the rest of the command.

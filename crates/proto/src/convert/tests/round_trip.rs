@@ -74,7 +74,7 @@ fn effective_policies_survive_a_round_trip() {
         slow_call_rate_threshold: 0.25,
         slow_as_failure: true,
         min_reporters: 3,
-        classes: options.classes.clone().unwrap(),
+        classes: options.classes.unwrap(),
         half_open_failures: 14,
         half_open_timeout_ms: 15,
         half_open_timeout_to: StateName::Closed,
