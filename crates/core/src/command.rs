@@ -7,6 +7,7 @@ pub mod eviction;
 pub mod query;
 pub mod reply;
 mod sampled;
+mod stored_configure;
 
 use std::sync::Arc;
 
@@ -17,6 +18,7 @@ pub use crate::types::ids::{CircuitId, ClusterId, PermitId};
 
 use self::bulk::{Bulk, BulkAction};
 use self::eviction::EvictionCandidates;
+use self::stored_configure::StoredConfigure;
 use crate::access::{Credential, Rights};
 use crate::controller::decision::Decision;
 use crate::feature_level::FeatureLevel;
@@ -24,7 +26,6 @@ use crate::layers::deployment::{Claim, Process};
 use crate::layers::entries::Apply;
 use crate::layers::profile::Profile;
 use crate::limits::{Limits, NewLimits};
-use crate::policy::encoding::StoredConfigure;
 use crate::policy::{Expiry, GlobalOptions, Policy, PolicyOption};
 use crate::report::{ReportDetails, Summary};
 use crate::status::mode::Mode;

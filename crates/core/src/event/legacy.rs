@@ -11,8 +11,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::{Cause, Event, EventDetails, EventKind};
-use crate::circuit::StateName;
 use crate::feature_level::FeatureLevel;
+use crate::status::state::StateName;
 use crate::types::ids::{CircuitName, PermitId};
 use crate::{ClusterTime, SharedMetadata};
 

@@ -6,17 +6,15 @@
 //! code sees a single list.
 
 use std::fmt;
-use std::sync::Arc;
 
 use serde::de::{self, SeqAccess, Visitor};
 use serde::ser::{self, SerializeTuple};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::table::OPTIONS;
-use super::{EffectivePolicy, GlobalOptions, InheritedOptions, Policy, PolicyOption};
-use crate::command::{Caller, Configure};
+use super::{EffectivePolicy, InheritedOptions, Policy, PolicyOption};
 use crate::feature_level::coding_level;
-use crate::types::ids::{CircuitName, Name};
+use crate::types::ids::Name;
 
 /// The number of rows that the table had at level 1.
 pub(super) const FIRST_ROWS: usize = 9;
@@ -39,8 +37,8 @@ const LISTS: [&[PolicyOption]; 2] = [
     PolicyOption::ALL.split_at(OPTIONS.len()).0.split_at(FIRST_ROWS).1,
 ];
 
-/// The one option that is in neither list. [`Configure`] stores it as a flag.
-const FLAGGED: PolicyOption = PolicyOption::ConfiguredInactiveThreshold;
+/// The one option that is in neither list. `Configure` stores it as a flag.
+pub(crate) const FLAGGED: PolicyOption = PolicyOption::ConfiguredInactiveThreshold;
 
 pub(crate) fn split(options: &[PolicyOption]) -> [Vec<u32>; 2] {
     LISTS.map(|list| {
@@ -53,7 +51,7 @@ pub(crate) fn split(options: &[PolicyOption]) -> [Vec<u32>; 2] {
     })
 }
 
-fn join(lists: [Vec<u32>; 2]) -> Result<Vec<PolicyOption>, &'static str> {
+pub(crate) fn join(lists: [Vec<u32>; 2]) -> Result<Vec<PolicyOption>, &'static str> {
     let options = lists.iter().zip(LISTS).flat_map(|(positions, list)| {
         positions
             .iter()
@@ -92,68 +90,6 @@ pub(crate) fn serialize<S: Serializer>(options: &[PolicyOption], to: S) -> Resul
 
 pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<PolicyOption>, D::Error> {
     join(Deserialize::deserialize(from)?).map_err(de::Error::custom)
-}
-
-/// The stored form of [`Configure`].
-#[derive(Serialize, Deserialize)]
-pub(crate) struct StoredConfigure {
-    name: Option<CircuitName>,
-    set: Policy,
-    first: Vec<u32>,
-    global: GlobalOptions,
-    #[serde(with = "crate::feature_level::since_3_or_left_out")]
-    later: Vec<u32>,
-    #[serde(with = "crate::feature_level::since_3_or_left_out")]
-    caller: Caller,
-    #[serde(with = "crate::feature_level::since_4")]
-    if_revision: Option<u64>,
-    #[serde(with = "crate::feature_level::since_7_or_left_out")]
-    clears_flagged: bool,
-    #[serde(with = "crate::feature_level::since_8")]
-    release: bool,
-    #[serde(with = "crate::feature_level::since_9")]
-    manual_only: bool,
-    #[serde(with = "crate::feature_level::since_15_or_left_out")]
-    reason: Option<Arc<str>>,
-}
-
-impl From<Configure> for StoredConfigure {
-    fn from(configure: Configure) -> Self {
-        let [first, later] = split(&configure.clear);
-        Self {
-            name: configure.name,
-            set: configure.set,
-            first,
-            global: configure.global,
-            later,
-            caller: configure.caller,
-            if_revision: configure.if_revision,
-            clears_flagged: configure.clear.contains(&FLAGGED),
-            release: configure.release,
-            manual_only: configure.manual_only,
-            reason: configure.reason,
-        }
-    }
-}
-
-impl TryFrom<StoredConfigure> for Configure {
-    type Error = &'static str;
-
-    fn try_from(stored: StoredConfigure) -> Result<Self, Self::Error> {
-        let mut clear = join([stored.first, stored.later])?;
-        clear.extend(stored.clears_flagged.then_some(FLAGGED));
-        Ok(Self {
-            name: stored.name,
-            set: stored.set,
-            clear,
-            global: stored.global,
-            caller: stored.caller,
-            if_revision: stored.if_revision,
-            release: stored.release,
-            manual_only: stored.manual_only,
-            reason: stored.reason,
-        })
-    }
 }
 
 /// What follows the last value of a stored [`EffectivePolicy`].
@@ -241,21 +177,6 @@ fn next<'de, T: Deserialize<'de>, A: SeqAccess<'de>>(elements: &mut A) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::feature_level::{FeatureLevel, decode, encode};
-
-    #[test]
-    fn a_command_can_clear_every_option() {
-        let configure = Configure {
-            clear: in_stored_order(&PolicyOption::ALL),
-            ..Configure::default()
-        };
-        assert_eq!(configure.clear.len(), PolicyOption::ALL.len());
-        let bytes = encode(FeatureLevel::NEWEST, &configure, Vec::new());
-        assert_eq!(
-            decode::<Configure>(FeatureLevel::NEWEST, &bytes).unwrap().0,
-            configure
-        );
-    }
 
     #[test]
     fn an_unknown_position_is_refused() {
