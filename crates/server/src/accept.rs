@@ -14,10 +14,10 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::Connection;
+use crate::connection::eviction::IdleConnections;
+use crate::connection::precedence::Precedence;
+use crate::connection::spare::Waiting;
 use crate::connection_limit::{ConnectionLimit, ConnectionSlot};
-use crate::eviction::IdleConnections;
-use crate::precedence::Precedence;
-use crate::spare::Waiting;
 
 /// The delay before the next attempt when the system refuses to accept, usually because the process
 /// is out of file descriptors.

@@ -5,7 +5,7 @@
 //! have no queues, so they only send later.
 //!
 //! A stream of views ends when it has written nothing for [`UNREAD_TIMEOUT`]. With HTTP/2,
-//! [`CallExecutor`] resets it. With HTTP/1.1, its [connection](super::idle) ends.
+//! [`CallExecutor`] resets it. With HTTP/1.1, its [connection](crate::connection::idle) ends.
 
 use std::cell::Cell;
 use std::pin::Pin;

@@ -1,4 +1,12 @@
-//! One client connection. It ends when its client is [idle](super::idle), or the node stops.
+//! One client connection. It ends when its client is [idle](idle), or the node stops.
+
+pub(crate) mod eviction;
+pub(crate) mod graceful;
+pub(crate) mod idle;
+pub(crate) mod precedence;
+pub(crate) mod protocol;
+pub(crate) mod spare;
+pub(crate) mod write_coalescing;
 
 use std::io;
 use std::net::IpAddr;
@@ -12,11 +20,11 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
+use self::idle::{Exchanges, IdleTimers};
+use self::protocol::DetectedProtocol;
+use self::spare::Spare;
 use crate::Remote;
 use crate::connection_limit::ConnectionSlot;
-use crate::idle::{Exchanges, IdleTimers};
-use crate::protocol::DetectedProtocol;
-use crate::spare::Spare;
 
 /// The most bytes of one read with HTTP/1.1. After a read of 8 KiB, hyper doubles its buffer, up to
 /// 400 KiB. A stream would keep that buffer for as long as it lasts.
@@ -138,7 +146,7 @@ impl Connection {
     }
 
     /// Called when there is nothing to read. Ready if the connection is evicted, and its time to
-    /// [close gracefully](super::graceful) is over.
+    /// [close gracefully](graceful) is over.
     fn poll_eviction(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.exchanges.poll_eviction(cx) && self.eviction.is_none() {
             let time = match self.slot.evict() {

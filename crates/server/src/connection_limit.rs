@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::spare::Spare;
+use crate::connection::spare::Spare;
 use crate::stream_share::StreamShare;
 
 /// Evicted connections can have one spare slot in this many. Health checks need the others.
@@ -95,7 +95,7 @@ impl ConnectionLimit {
         }
     }
 
-    /// The largest number of [spare](super::spare) connections.
+    /// The largest number of [spare](crate::connection::spare) connections.
     pub(crate) fn max_spare(&self) -> usize {
         self.max_spare
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::idle::Exchanges;
+use crate::connection::idle::Exchanges;
 
 /// The time between two searches that find nothing. A search reads all connections.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(50);

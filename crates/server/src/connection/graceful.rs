@@ -12,7 +12,7 @@ use hyper_util::server::graceful::{GracefulConnection, Watcher};
 use pin_project_lite::pin_project;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
-use crate::idle::Exchanges;
+use crate::connection::idle::Exchanges;
 
 pin_project! {
     /// Serves a connection until it ends.
