@@ -198,7 +198,8 @@ impl Route {
         }
         let is_elsewhere = |field: &FieldDescriptor| {
             let name = field.name();
-            in_paths.contains(&name) || Some(name) == body
+            // Only gRPC clients of 0.14.0 need `vocabulary`, so HTTP does not have it.
+            in_paths.contains(&name) || name == "vocabulary" || Some(name) == body
         };
         let rest: Vec<_> = input.fields().filter(|field| !is_elsewhere(field)).collect();
         if body != Some("*") {
