@@ -16,6 +16,6 @@ test("an event and the status tell the condition of a ramp", async (t) => {
   await until(() => circuit.call(() => true).catch(() => false));
   await until(() => events.length > 0);
   assert.equal(events[0]?.type, "condition_updated");
-  assert.deepEqual([events[0]?.subtype, events[0]?.condition], ["condition_updated", "limited"]);
+  assert.deepEqual([events[0].subtype, events[0].condition], ["condition_updated", "limited"]);
   assert.equal((await circuit.status()).replicatedCondition, "limited");
 });

@@ -1,4 +1,4 @@
-//! The scenario `adaptive`: two equal fleets meet a sick replica, an outage and an overload.
+//! The scenario `adaptive`: two equal fleets meet a broken replica, an outage and an overload.
 //!
 //! One fleet shares an adaptive circuit. In the other, each process has a breaker of its own. Both
 //! run at the same time, so a busy machine hinders both. Each has its own upstream, and both have
@@ -149,7 +149,7 @@ async fn start(stage: &mut Stage, plan: Plan, length: Duration) -> anyhow::Resul
 }
 
 async fn sick_replica(stage: &mut Stage, length: Duration) -> anyhow::Result<Act> {
-    stage.terminal.print_heading("1. A sick replica");
+    stage.terminal.print_heading("1. A broken replica");
     let host = replica::host(SICK_REPLICA);
     let fault = Fault::ExpiredKey {
         replica: SICK_REPLICA,

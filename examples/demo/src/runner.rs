@@ -37,7 +37,7 @@ pub(crate) struct Args {
 
 #[derive(clap::ValueEnum, Clone, Copy, Debug)]
 enum Scenario {
-    /// A sick replica, an outage and an overload, with the adaptive policy and with a breaker in
+    /// A broken replica, an outage and an overload, with the adaptive policy and with a breaker in
     /// each process
     Adaptive,
     /// A circuit opens for a whole fleet, outlasts its leader, and sends one probe at a time

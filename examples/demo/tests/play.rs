@@ -70,7 +70,7 @@ fn both_fleets_meet_three_faults_and_no_event_is_lost() {
     for step in [
         "5 failures in a row open it for 3 s",
         "Brama suspends replica-2",
-        "Brama stops its whole fleet",
+        "Brama blocks all of its fleet's calls",
         "the leader, is killed",
         "is the new leader",
         "Brama limits its fleet",

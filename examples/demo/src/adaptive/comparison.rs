@@ -88,7 +88,7 @@ const OVERLOAD_ROWS: [Row; 4] = [
 
 pub(super) fn print(terminal: &Terminal, fleets: &[Fleet], acts: &Acts) {
     let sections = [
-        ("a sick replica", &acts.sick_replica, &SICK_REPLICA_ROWS[..]),
+        ("a broken replica", &acts.sick_replica, &SICK_REPLICA_ROWS[..]),
         ("an outage", &acts.outage, &OUTAGE_ROWS),
         ("an overload", &acts.overload, &OVERLOAD_ROWS),
     ];
