@@ -38,6 +38,8 @@ before(async () => {
   for (const node of nodes) cluster.begin(node);
   // The browser does not know the CA. Playwright switches off the cache for the back button.
   browser = await startBrowser(["--ignore-certificate-errors"], ["--disable-back-forward-cache"]);
+  // A starting node listens before it accepts, and a command does not wait for that.
+  await until("the cluster answers", () => brama("token list").then(() => true, () => false));
   tokens.all = await brama("token create alice --role operate");
   tokens.shop = await brama("token create bob --role operate --scope shop");
   for (const line of ["register vault --scope bank", "open vault --scope bank --expiry never --reason robbery", "register cart --scope shop"]) await brama(line);
