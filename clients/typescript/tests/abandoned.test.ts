@@ -1,5 +1,5 @@
 /**
- * A cancelled call is no failure. Calls that all are cancelled after the same wait are throttled.
+ * A cancellation does not count as a failure. If all come after one wait, calls are throttled.
  */
 
 import assert from "node:assert/strict";

@@ -8,8 +8,8 @@ use crate::evaluation::Evaluation;
 
 /// The age with which probe traffic begins, in seconds. Its formulas divide by the age.
 const FIRST_AGE: f64 = 1.0;
-/// The probe traffic has at most `FIRST_RATE / sqrt(age)` calls a second. That bounds the calls of
-/// a large fleet.
+/// The probe traffic has at most `FIRST_RATE / sqrt(age)` calls per second. That bounds the calls
+/// of a large fleet.
 const FIRST_RATE: f64 = 22.0;
 /// The calls of each client in a time as long as the outage has lasted. With [`CALLS_PER_EXPIRY`],
 /// it keeps the probe traffic near what breakers in the processes send.
@@ -25,7 +25,7 @@ const PROBE_TRAFFIC_PAUSE: PauseRule = PauseRule {
     wanted: 20.0,
     shortest: 2.0,
 };
-/// The fewest calls a second between two pauses. Slower probe traffic pauses after each refusal,
+/// The fewest calls per second between two pauses. Slower probe traffic pauses after each refusal,
 /// because a low share would leave long gaps by chance.
 const BURST_RATE: f64 = 4.0;
 /// Between two pauses, the probe traffic has at least this multiple of its mean rate. So the next
@@ -33,18 +33,19 @@ const BURST_RATE: f64 = 4.0;
 const BURST_FACTOR: f64 = 3.0;
 /// The views that each pause sends to each client: one at its start, and one at its end.
 const VIEWS_PER_PAUSE: f64 = 2.0;
-/// The most views a second that pauses may cause. A larger fleet gets probe traffic without pauses.
+/// The most views per second that pauses may cause. A larger fleet gets probe traffic without
+/// pauses.
 const PAUSE_VIEWS_PER_SECOND: f64 = 500.0;
-/// The fewest calls a second of probe traffic without pauses. A lower rate would leave long gaps by
-/// chance.
+/// The fewest calls per second of probe traffic without pauses. A lower rate would leave long gaps
+/// by chance.
 const MIN_EVEN_RATE: f64 = 1.0;
-/// The calls a second that a large and busy fleet keeps, because it loses much by a late return.
+/// The calls per second that a large and busy fleet keeps, because it loses much by a late return.
 const LARGE_FLEET_RATE: f64 = 1.0;
 /// The seconds for which a fleet keeps [`LARGE_FLEET_RATE`].
 const LARGE_FLEET_TIME: f64 = 70.0;
 /// The clients that a fleet needs for the whole [`LARGE_FLEET_RATE`].
 const LARGE_FLEET_CLIENTS: f64 = 8.0;
-/// The demand that a fleet needs for the whole [`LARGE_FLEET_RATE`], in calls a second.
+/// The demand that a fleet needs for the whole [`LARGE_FLEET_RATE`], in calls per second.
 const LARGE_FLEET_DEMAND: f64 = 30.0;
 /// Probe traffic that hangs is at most this part of the capacity, or else of the demand, so
 /// that a queue drains.
@@ -56,7 +57,7 @@ const UNEVEN_FACTOR: f64 = 2.0;
 /// doubles.
 const CALLS_PER_STEP: f64 = 3.0;
 
-/// The calls a second of probe traffic, before any step.
+/// The calls per second of probe traffic, before any step.
 struct Rates {
     /// The rate with the pauses.
     mean: f64,
@@ -73,7 +74,7 @@ impl Rates {
     }
 }
 
-/// What the probe traffic admits now. `capacity`: the successes a second at the last overload.
+/// What the probe traffic admits now. `capacity`: the successes per second at the last overload.
 pub(super) fn plan(outage: &Outage, capacity: Option<f64>, fleet: &Fleet, evaluation: &Evaluation) -> Plan {
     let Fleet { traffic, demand, .. } = *fleet;
     let Rates { mean, active } = rates(outage, capacity, fleet, evaluation);
@@ -112,7 +113,7 @@ fn rates(outage: &Outage, capacity: Option<f64>, fleet: &Fleet, evaluation: &Eva
     }
 }
 
-/// The calls a second that suit the age of the outage and the size of the fleet.
+/// The calls per second that suit the age of the outage and the size of the fleet.
 fn mean_rate(outage: &Outage, fleet: &Fleet, evaluation: &Evaluation) -> f64 {
     let demand = fleet.demand;
     let age = FIRST_AGE + outage.search_age(fleet.now);
