@@ -45,6 +45,25 @@ defmodule Brama.CostTest do
     end
   end
 
+  test "the late text of an earlier failure does not replace that reason", %{id: id} do
+    Brama.register(id, max_attempts: 3)
+    test = self()
+
+    waits = fn ->
+      send(test, {:preparing, self()})
+      receive do: (:continue -> "first")
+    end
+
+    Brama.failure(id, reason: %Loud{message_of: waits})
+    assert_receive {:preparing, pid}
+
+    # The reporter is still busy with the first failure when the third begins the hold.
+    last = %Loud{message_of: fn -> "last" end}
+    for _ <- 2..3, do: Brama.failure(id, reason: last)
+    send(pid, :continue)
+    assert {:error, %{reason: ^last, reason_text: "last"}} = Brama.call(id, &flunk/0)
+  end
+
   test "an error whose text hangs or kills its process is reported as its type" do
     hangs = %Loud{message_of: fn -> Process.sleep(:infinity) end}
     kills = %Loud{message_of: fn -> Process.exit(self(), :kill) end}

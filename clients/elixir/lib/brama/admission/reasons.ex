@@ -5,6 +5,9 @@ defmodule Brama.Admission.Reasons do
   #
   # The cluster only knows the text that was sent. When that text comes back in a view or an event,
   # the program gets its original error again. The newest entry comes first.
+  #
+  # Texts are made in other processes, so they can arrive in any order. Many errors also have the
+  # same text in the cluster. Entries are therefore sorted by `id`, the order of their failures.
 
   alias Brama.Outcome
   alias Brama.Admission.State
@@ -13,6 +16,7 @@ defmodule Brama.Admission.Reasons do
 
   @typedoc "`text` is the cleaned text of `term`. `shown` is what rejected callers get."
   @type entry :: %{
+          id: integer() | nil,
           sent: String.t() | nil,
           text: String.t() | nil,
           term: term(),
@@ -27,11 +31,13 @@ defmodule Brama.Admission.Reasons do
 
   defp add_failure(entries, reason, text) do
     entry = entry(text, reason.term, reason.hidden)
-    add(entries, %{entry | sent: Reason.sent(reason, text), failed_at: Clock.now()})
+    add(entries, %{entry | sent: Reason.sent(reason, text), failed_at: Clock.now()}, reason.id)
   end
 
   defp add_command(entries, nil), do: entries
-  defp add_command(entries, {text, term}), do: add(entries, entry(text, term, false))
+
+  defp add_command(entries, {text, term}),
+    do: add(entries, entry(text, term, false), System.unique_integer([:monotonic]))
 
   @doc "A reason of another VM stands for itself."
   @spec find(t(), String.t() | nil) :: entry()
@@ -46,10 +52,14 @@ defmodule Brama.Admission.Reasons do
   def drop_old_summaries(entries), do: Enum.filter(entries, &(&1.sent == &1.text or recent?(&1)))
 
   defp recent?(entry), do: entry.failed_at != nil and Clock.now() - entry.failed_at <= @recent
-  defp add(entries, entry), do: Enum.take([entry | entries], @max_entries)
 
-  defp entry(text, term, hidden?),
-    do: %{sent: text, text: text, term: term, shown: shown(text, term, hidden?), failed_at: nil}
+  defp add(entries, entry, id),
+    do: [%{entry | id: id} | entries] |> Enum.sort_by(& &1.id, :desc) |> Enum.take(@max_entries)
+
+  defp entry(text, term, hidden?) do
+    shown = shown(text, term, hidden?)
+    %{id: nil, sent: text, text: text, term: term, shown: shown, failed_at: nil}
+  end
 
   # Programs match on the reason, so it is the term where possible. But they also show it to users,
   # so a term that can have secrets is replaced by its cleaned text.

@@ -10,7 +10,7 @@ defmodule Brama.Outcome.Reason do
 
   # `term` is the reason for this VM. The text is that of `chosen`, or else that of `term`.
   # Rejected callers get the text in place of a `hidden` term. The fleet gets the `summary` in place
-  # of the text, if there is one.
+  # of the text, if there is one. A later reason has a greater `id`.
   defstruct [:id, :term, :chosen, :class, :summary, hidden: false]
 
   @type t :: %__MODULE__{
@@ -25,8 +25,10 @@ defmodule Brama.Outcome.Reason do
   @least_wait 50
 
   @spec new(term(), term(), String.t() | nil) :: t()
-  def new(term, chosen, class),
-    do: %__MODULE__{id: System.unique_integer(), term: term, chosen: chosen, class: class}
+  def new(term, chosen, class) do
+    id = System.unique_integer([:monotonic])
+    %__MODULE__{id: id, term: term, chosen: chosen, class: class}
+  end
 
   @doc "What the fleet gets. A summary is not cleaned, because `BadToken:` looks like a label."
   @spec sent(t(), String.t() | nil) :: String.t() | nil
