@@ -151,6 +151,7 @@ impl Circuit {
         }
         self.incidents.evaluate_throttling(&mut evaluation, machine);
         self.incidents.evaluate_unanswered(&mut evaluation);
+        evaluation.name_failing_services(machine);
         let mut outcome = evaluation.finish();
 
         let effect = self

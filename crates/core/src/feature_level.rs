@@ -176,6 +176,8 @@ impl FeatureLevel {
     /// - A full table can give up an eviction candidate that is failing, which ends its incident.
     /// - A change of a policy can have a reason.
     /// - The type of each event says what happened, and `configured` selects no other types.
+    /// - The first item of a [stream](crate::report::Streams) is a success for the rules.
+    /// - The status and the views name a service whose clients all fail.
     pub const FIFTEENTH: Self = Self(15);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::FIFTEENTH;
@@ -368,6 +370,10 @@ features! {
     evicts_failing_circuits: FIFTEENTH,
     /// Each event is stored and sent with its own type, and none as `configured` with a subtype.
     has_all_event_types: FIFTEENTH,
+    /// Clients report the first item of a stream, and the totals count the stream at its end.
+    has_streams: FIFTEENTH,
+    /// A suspension can say that the client's whole service fails.
+    names_failing_services: FIFTEENTH,
 }
 
 impl Default for FeatureLevel {

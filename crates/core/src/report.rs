@@ -12,12 +12,14 @@
 mod client_errors;
 pub mod meaning;
 mod order;
+mod streams;
 
 use serde::{Deserialize, Serialize};
 
 pub use self::client_errors::ClientErrors;
 use self::meaning::{Facts, Finding, Group, Meaning};
 pub use self::order::Order;
+pub use self::streams::Streams;
 use crate::limits::{MAX_CALL_MS, MAX_RUNNING_CALLS};
 use crate::types::ids::Name;
 use crate::types::time::ClusterTime;
@@ -113,6 +115,9 @@ pub struct ReportDetails {
     /// Set if the client has had no answer for a while. Events do not have it.
     #[serde(with = "crate::feature_level::since_15_or_left_out")]
     pub unanswered: Option<Unanswered>,
+    /// The streams among the calls. Events do not have them.
+    #[serde(with = "crate::feature_level::since_15_or_left_out")]
+    pub streams: Streams,
 }
 
 /// The calls that have begun and have got no answer.

@@ -212,6 +212,7 @@ pub(crate) fn sample() -> Event {
                 times: Default::default(),
                 client_errors: Default::default(),
                 unanswered: None,
+                streams: Default::default(),
             })),
             reporters: 2,
             caller: Caller {

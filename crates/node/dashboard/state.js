@@ -62,6 +62,7 @@ export function detail(circuit, now) {
   if (mode) return MODES[mode.mode].toLowerCase() + (mode.ends_at ? ` for ${roughly(Date.parse(mode.ends_at) - now)}` : "");
   if (state === "half_open") return "half-open, probes pass";
   if (state === "open") return expires_at ? nextProbe(expires_at, now) : "open until closed by hand";
+  if (circuit.failing_services) return `${visible(circuit.failing_services.names.join(", "))} is suspended`;
   if (isSuspended(circuit)) return circuit.incident?.service ? `${visible(circuit.incident.service)} is suspended` : "most are suspended";
   if (circuit.incident?.rule === "wrong_requests") return "only client errors";
   if (circuit.unanswered) return "no answers";
@@ -175,6 +176,7 @@ export function meaning(circuit, now) {
   if (mode) return modeMeaning(mode, now) + (shedding ? ` Without the mode, it would shed calls because of ${causeOf(shedding)}.` : "");
   if (shedding) return sheddingMeaning(circuit, shedding);
   if (condition === "limited" && ramp) return `A rising share of the calls passes, and all of them from ${clock(ramp)} on.`;
+  if (circuit.failing_services) return `All replicas of ${visible(circuit.failing_services.names.join(", "))} fail and are suspended, while another service succeeds. Look for what their calls have in common.`;
   if (isSuspended(circuit)) return `${suspendedReplicas(circuit.incident)} are suspended, and reject their calls. Each one calls again when its own probe succeeds.`;
   if (circuit.incident?.rule === "wrong_requests") return "All calls pass, but the dependency answers each one with a client error. The first success ends the incident.";
   if (circuit.unanswered) return `No call has been answered since ${clock(circuit.unanswered.since)}: ${number(circuit.unanswered.cancelled ?? 0)} were cancelled, and ${number(circuit.unanswered.running ?? 0)} still run. The dependency hangs, or these are long polls.`;

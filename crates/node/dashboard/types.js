@@ -53,6 +53,7 @@
  * @property {string} [last_reason]
  * @property {{ successes: number, failures: number, ignored: number, rejected: number }} [totals]
  * @property {Record<string, number>} [client_errors] The successes that were responses with a 4xx, by status.
+ * @property {{ names: string[] }} [failing_services] The services whose replicas all fail.
  * @property {{ since: string, running?: number, cancelled?: number }} [unanswered] Calls begin, and none is answered.
  * @property {number} [wrong_requests] The part of the failures that were client errors.
  * @property {string} [registered_at]

@@ -13,7 +13,7 @@ use brama_core::command::query::CircuitStatus;
 use brama_core::event::Event;
 use brama_core::machine::Suspension;
 use brama_core::policy::{ClassRule, EffectivePolicy, Origin, Window, class_entry, relevance};
-use brama_core::status::shedding::{Rejection, SheddingCause};
+use brama_core::status::shedding::Rejection;
 use brama_core::{CircuitName, ClusterTime, Machine};
 
 use crate::v1;
@@ -143,11 +143,10 @@ pub fn of_machine(
         },
         None => missing(&machine.global_config().1),
     };
-    // Programs know a limit by this text in the messages of its rejections.
-    if let Some(shedding) = view.shedding.as_mut().filter(|shedding| shedding.throttled)
-        && view.rejection.as_ref().is_some_and(|rejection| !rejection.down)
-    {
-        shedding.reason = SheddingCause::Overload.reason().to_owned();
+    // A rate needs exactly one outcome of each call, so there a stream counts only at its end.
+    if let Some((report, health)) = view.report.as_mut().zip(machine.health(name)) {
+        report.first_items =
+            machine.feature_level().has_streams() && !report.rates && !health.streams_break();
     }
     v1::CircuitView {
         name: Some(name.into()),
@@ -160,6 +159,7 @@ pub fn of_machine(
 pub fn rejection(rejection: &Rejection) -> Box<v1::ViewRejection> {
     Box::new(v1::ViewRejection {
         down: rejection.is_down,
+        cause: rejection.cause.name().to_owned(),
         retry_after_ms: rejection.retry_after_ms,
         spacing_ms: rejection.backlog.map_or(0, |backlog| backlog.spacing_ms),
         max_backlog_ms: rejection.backlog.map_or(0, |backlog| backlog.longest_ms),
@@ -168,7 +168,7 @@ pub fn rejection(rejection: &Rejection) -> Box<v1::ViewRejection> {
 }
 
 /// The view of a registered circuit, without `name`, `tag`, `revision`, `reason`, `suspension`,
-/// `rejection` and `status`. `sampling`: `None` for a small fleet.
+/// `rejection`, `report.first_items` and `status`. `sampling`: `None` for a small fleet.
 pub fn of_status(status: &CircuitStatus, now: ClusterTime, sampling: Option<Sampling>) -> v1::CircuitView {
     let (policy, shedding) = (&status.policy, status.obeyed_shedding());
     let hold_after = |max_attempts| {
@@ -270,6 +270,12 @@ pub fn suspend(view: &mut v1::CircuitView, suspension: &Suspension, is_own: bool
             .collect(),
         remaining_ms: remaining_ms(now, suspension.ends_at),
         reason: suspension.reason.as_deref().map(str::to_owned),
+        message: suspension.failing_service.as_ref().map(|service| {
+            format!(
+                "the calls of the whole service {:?} fail, while another service succeeds",
+                &**service
+            )
+        }),
     });
     if let Some(report) = view.report.as_mut().filter(|_| is_own) {
         let half_pause = u32::try_from(suspension.pause_ms / 2).unwrap_or(u32::MAX);
@@ -297,6 +303,7 @@ pub fn suspension(event: &Event, view: &v1::CircuitView, now: ClusterTime) -> Op
             .collect(),
         remaining_ms: remaining_ms(now, event.expires_at),
         reason: event.reason.as_deref().map(str::to_owned),
+        message: None,
     })
 }
 
@@ -349,6 +356,7 @@ pub fn tag(view: &v1::CircuitView, context: impl Hash) -> String {
             let is_throttled = shedding.as_ref().is_some_and(|shedding| shedding.throttled);
             (
                 rejection.down,
+                &rejection.cause,
                 is_throttled.then_some(rejection.retry_after_ms / 1000),
             )
         }),
@@ -426,6 +434,7 @@ fn reporting(status: &CircuitStatus, sampling: Option<Sampling>) -> v1::Reportin
         every_calls,
         rates,
         load: policy.adaptive,
+        first_items: false,
         order: (rates || has_count) && matches!(policy.window, Window::Calls(_)),
     }
 }

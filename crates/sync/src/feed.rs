@@ -53,6 +53,8 @@ pub(crate) struct Feed {
     pub(crate) has_call_window: bool,
     /// Whether the circuit is adaptive, as of the last view.
     pub(crate) is_adaptive: bool,
+    /// Whether clients must judge streamed calls by their ends, as of the last view.
+    pub(crate) streams_break: bool,
     /// Whether the circuit can have reduced sampling, judging by its policy and by the number of
     /// its clients, as of the last view.
     pub(crate) can_reduce_sampling: bool,

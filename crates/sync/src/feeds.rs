@@ -361,6 +361,11 @@ impl Feeds {
             if !news.suspended.is_empty() {
                 feed.mark_suspended(&mut self.streams, &news.suspended);
             }
+            let streams_break =
+                replica.read(|machine| machine.health(&name).is_some_and(|health| health.streams_break()));
+            if std::mem::replace(&mut feed.streams_break, streams_break) != streams_break {
+                feed.mark_reporting(&mut self.streams);
+            }
             if feed.has_call_window
                 && !self.strained.contains_key(&name)
                 && replica.read(|machine| call_window::is_strained(machine, &name))
@@ -514,6 +519,7 @@ impl Feeds {
                 let is_shared = feed.streams.len() > 1 && keep_view(&mut self.with_view, name);
                 (feed.view, feed.has_call_window) = (is_shared.then(|| view.clone()), view.has_call_window);
                 (feed.is_adaptive, feed.can_reduce_sampling) = (view.is_adaptive, view.can_reduce_sampling);
+                feed.streams_break = view.streams_break;
                 if view.admitted() != Admitted::ALL {
                     // An existing entry stays. If the circuit has changed since, `read_events`
                     // finds the difference, and marks all streams.

@@ -78,6 +78,8 @@ pub(crate) struct View {
     /// Whether the circuit's window of calls is strained.
     pub(crate) is_strained: bool,
     pub(crate) is_adaptive: bool,
+    /// Whether clients must judge streamed calls by their ends.
+    pub(crate) streams_break: bool,
     /// Whether the circuit can have reduced sampling, judging by its policy and by the number of
     /// its clients.
     pub(crate) can_reduce_sampling: bool,
@@ -322,12 +324,12 @@ pub(crate) fn build(
         // Exemptions and divisions change the view's `limit`, so they need one.
         let limited = message.limit.and_then(|_| machine.health(name));
         let division = limited.and_then(CircuitHealth::division);
-        let rejection = |portion| limited?.rejection_under(Some(portion), now);
+        let rejection = |side| limited?.rejection_under(Some(side), now);
         let portions = division.into_iter().flat_map(|division| division.portions());
         let built = View {
             division: division.cloned(),
-            sides: portions
-                .map(|portion| (portion.limit, rejection(portion)))
+            sides: (portions.enumerate())
+                .map(|(side, portion)| (portion.limit, rejection(side)))
                 .collect(),
             exempt: limited
                 .into_iter()
@@ -343,6 +345,7 @@ pub(crate) fn build(
             has_call_window,
             is_strained,
             is_adaptive,
+            streams_break: machine.health(name).is_some_and(CircuitHealth::streams_break),
             built_at,
         };
         (built, machine.cluster_id().map(|id| id.0))

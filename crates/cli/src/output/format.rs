@@ -136,8 +136,15 @@ pub(crate) fn is_stopped(circuit: &v1::Circuit) -> bool {
     circuit.state() == v1::State::Closed && convert::condition_of(circuit) == Condition::Down
 }
 
-/// Whose suspension is the incident of a closed circuit. Its state alone would hide that.
+/// Which services fail, or whose suspension is the incident of a closed circuit. Its state alone
+/// would hide that.
 pub(crate) fn suspension(circuit: &v1::Circuit) -> Option<String> {
+    if let Some(services) = &circuit.failing_services {
+        let names = unicode::escape_text(&services.names.join(", ")).into_owned();
+        return Some(format!(
+            "all clients of {names} fail and are suspended, while another service succeeds"
+        ));
+    }
     let incident = circuit
         .incident
         .as_ref()

@@ -203,6 +203,7 @@ pub(crate) fn status(state: StateName, generation: u64, revision: u64) -> Circui
     let now = TIME;
     CircuitStatus {
         unanswered: None,
+        failing_services: Default::default(),
         condition: None,
         name: CircuitName::new(None, "payment_api").unwrap(),
         state,

@@ -120,6 +120,7 @@ impl Bench {
             window_per_client: false,
             wrong: Default::default(),
             unanswered: None,
+            streams: Default::default(),
             adaptive: Some(details),
         };
         let (load, new) = (&mut self.loads[client], Tally::of(&calls, &details, 0.0, gap));

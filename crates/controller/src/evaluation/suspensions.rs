@@ -1,18 +1,20 @@
 //! Suspends the clients whose own calls fail while others succeed (outlier ejection), and chooses
 //! how long each pauses between its probes.
 
-use brama_core::ClusterTime;
+use std::collections::BTreeMap;
+
 use brama_core::controller::decision::{Action, MAX_CLIENTS};
 use brama_core::event::DecidingRule;
 use brama_core::limits::MAX_EXPIRY_MS;
 use brama_core::status::shedding::MAX_PAUSE_MS;
 use brama_core::types::text::cut;
+use brama_core::{ClusterTime, Machine};
 
 use crate::Rule;
 use crate::evaluation::Evaluation;
 use crate::table::client::{Client, Suspension};
 use crate::table::run::Run;
-use crate::tuning::{OUTLIER, QUICK_CALL_TIME};
+use crate::tuning::{MIN_INCIDENT_CLIENTS, OUTLIER, QUICK_CALL_TIME};
 
 /// With `adaptive`, a pause grows to `suspended_clients * ADAPTIVE_PROBE_MS` milliseconds, so all
 /// suspended clients together probe at a fixed rate.
@@ -96,6 +98,7 @@ impl Evaluation<'_> {
                     pause_ms: SHORTEST_PAUSE_MS,
                     rule: own.rule.clone(),
                     reason: None,
+                    with_service: false,
                 };
                 let age = self.now.since(own.since).as_secs_f64();
                 self.act(action, Rule::OtherReturned.with([("suspended_for", age)]));
@@ -238,6 +241,7 @@ impl Evaluation<'_> {
                 pause_ms,
                 rule,
                 reason,
+                with_service: false,
             },
             why,
         );
@@ -269,6 +273,39 @@ impl Evaluation<'_> {
         };
         let jitter_ms = (id % u128::from(longest_ms / JITTER_DIVISOR)) as u64;
         Some(longest_ms - jitter_ms)
+    }
+
+    /// Marks the proposed suspensions of each service whose clients all fail while another service
+    /// succeeds. Their rejections and the status then name the service, and blame no host.
+    pub(crate) fn name_failing_services(&mut self, machine: &Machine) {
+        if !(self.actions.iter()).any(|(action, _)| matches!(action, Action::Suspend { .. })) {
+            return;
+        }
+        // The numbers of failing and of working clients of each service.
+        let mut services = BTreeMap::<_, (usize, usize)>::new();
+        for (id, client) in self.clients() {
+            let is_paused = self
+                .circuit
+                .suspended
+                .get(&id)
+                .is_some_and(|own| own.lasts(self.now));
+            if is_paused || self.is_present(client) {
+                let (failing, working) = services.entry(machine.service_of(id)).or_default();
+                *failing += usize::from(client.failures() > 0);
+                *working += usize::from(client.failures() == 0 && client.successes > 0);
+            }
+        }
+        let any_works = services.values().any(|(_, working)| *working > 0);
+        for (action, _) in &mut self.actions {
+            if let Action::Suspend {
+                client, with_service, ..
+            } = action
+                && let Some(service) = machine.service_of(*client).filter(|name| !name.is_empty())
+                && let Some((failing, 0)) = services.get(&Some(service))
+            {
+                *with_service = any_works && *failing >= MIN_INCIDENT_CLIENTS;
+            }
+        }
     }
 
     /// Ends the suspensions of the clients that were only the first to notice the outage.

@@ -1,5 +1,6 @@
 //! Rules 1 to 4: who is suspended, and whether the circuit opens.
 
+use brama_core::Name;
 use brama_core::controller::decision::Action;
 use brama_core::policy::{Expiry, Policy, Window};
 
@@ -178,4 +179,23 @@ fn an_idle_client_beside_a_suspended_one_loses_no_expiry() {
     assert_eq!((fleet.suspended(), fleet.periods()), (vec![1], vec![]));
     fleet.run(20_000, |_| false);
     assert_eq!(fleet.periods(), [60_000]);
+}
+
+#[test]
+fn a_service_is_named_only_while_all_its_clients_fail() {
+    let failing_services = |last_failing: u128| {
+        let mut fleet = Fleet::new(6, Policy::new());
+        fleet.service_of = |client| if client <= 3 { "chat" } else { "embeddings" };
+        fleet.run(6000, |_| true);
+        fleet.run(6000, |client| client > last_failing);
+        assert_eq!(fleet.suspended(), Vec::from_iter(1..=last_failing));
+        let named = fleet.status().failing_services;
+        let own = fleet.machine.suspension(&fleet.name, &[1], fleet.now).unwrap();
+        assert_eq!(own.failing_service.as_slice(), named);
+        fleet.run(20_000, |_| true);
+        assert_eq!(fleet.status().failing_services, [] as [Name; 0]);
+        named
+    };
+    assert_eq!(failing_services(3), [Name::from("chat")]);
+    assert_eq!(failing_services(2), [] as [Name; 0]);
 }

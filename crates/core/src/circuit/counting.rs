@@ -20,7 +20,7 @@ use crate::controller::observation::Observations;
 use crate::event::Cause;
 use crate::mutants::{self, Mutant};
 use crate::policy::Expiry;
-use crate::report::{ClientErrors, Sample, Summary};
+use crate::report::{ClientErrors, Sample, Streams, Summary};
 use crate::types::time::ClusterTime;
 
 /// The effect of a report item on a circuit.
@@ -112,7 +112,8 @@ impl Circuit {
         if summary.failures > 0 && rules.level.drops_old_reasons() {
             self.drop_old_reason(item);
         }
-        self.add_to_totals(summary, reason, rules.now);
+        let streams = more.as_ref().map_or_else(Streams::default, |more| more.streams);
+        self.add_to_totals(summary, streams, reason, rules.now);
         let failures = more
             .as_ref()
             .map_or(summary, |more| &more.ended().summary)
@@ -275,8 +276,17 @@ impl Circuit {
         }
     }
 
-    fn add_to_totals(&mut self, summary: &Summary, reason: Option<&Arc<str>>, now: ClusterTime) {
-        self.totals.add(summary);
+    fn add_to_totals(
+        &mut self,
+        summary: &Summary,
+        streams: Streams,
+        reason: Option<&Arc<str>>,
+        now: ClusterTime,
+    ) {
+        self.totals.add(&Summary {
+            successes: streams.total_successes(summary.successes),
+            ..*summary
+        });
         self.set_last_outcomes(summary, now);
         if let Some(reason) = reason {
             self.last_reason = Some(reason.clone());

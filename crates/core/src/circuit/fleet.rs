@@ -117,6 +117,10 @@ pub(crate) struct Controlled {
     /// Set by the controller for the status. The next success or failure clears it.
     #[serde(with = "crate::feature_level::since_15")]
     pub(crate) no_answers: Option<Box<NoAnswers>>,
+    /// When a [stream](crate::report::Streams) last broke, while clients must judge streams by
+    /// their ends.
+    #[serde(with = "crate::feature_level::since_15")]
+    pub(crate) stream_broke_at: Option<ClusterTime>,
 }
 
 /// A client that has reported a success.

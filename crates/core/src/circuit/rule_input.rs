@@ -30,7 +30,7 @@ use crate::feature_level::FeatureLevel;
 use crate::policy::relevance::has_rate_rules;
 use crate::policy::{ClassRule, EffectivePolicy, Expiry, class_entry};
 use crate::report::meaning::{Finding, Meaning};
-use crate::report::{ClientErrors, FailureTimes, Load, Order, Sample, Summary};
+use crate::report::{ClientErrors, FailureTimes, Load, Order, Sample, Streams, Summary};
 use crate::types::ids::Name;
 
 /// The shortest open period after a throttled probe, in milliseconds.
@@ -66,6 +66,7 @@ pub(super) struct RuleInput<'a> {
     pub(super) client_errors: ClientErrors,
     /// The part of `client_errors` that counts as client errors.
     pub(super) wrong_responses: Option<WrongResponses>,
+    pub(super) streams: Streams,
 }
 
 /// Outcomes of calls. Failures of ignored classes are ignored outcomes here.
@@ -188,7 +189,10 @@ impl<'a> RuleInput<'a> {
             meanings: Meanings::default(),
             client_errors: ClientErrors::default(),
             wrong_responses: None,
+            streams: item.streams(level),
         };
+        // The failures of an ignored class break no stream.
+        input.streams.broken = input.streams.broken.min(input.ended().summary.failures);
         if let Some(details) = details.filter(|_| level.counts_client_errors()) {
             input.client_errors = details.client_errors.within(input.ended().summary.successes);
             input.wrong_responses = wrong_responses(&input.client_errors, policy);
@@ -361,6 +365,7 @@ impl<'a> RuleInput<'a> {
             },
             unanswered: (item.details.as_ref().and_then(|details| details.unanswered))
                 .filter(|_| rules.level.counts_unanswered_calls()),
+            streams: self.streams,
             adaptive: rules.policy.adaptive.then(|| self.adaptive_calls(item, rules)),
         }
     }

@@ -111,6 +111,9 @@ pub struct CircuitStatus {
     /// Set while calls begin, and none is answered for much longer than usual.
     #[serde(with = "crate::feature_level::since_15")]
     pub unanswered: Option<NoAnswers>,
+    /// The services whose clients all fail and are suspended, while another service succeeds.
+    #[serde(with = "crate::feature_level::since_15")]
+    pub failing_services: Vec<Name>,
     /// How the circuit is doing. A status from a node has it. One from a state machine does not,
     /// because the condition also depends on the recent calls.
     #[serde(skip)]
@@ -158,6 +161,7 @@ impl Default for CircuitStatus {
             wrong_requests: 0,
             client_errors: ClientErrors::default(),
             unanswered: None,
+            failing_services: Vec::new(),
             condition: None,
         }
     }

@@ -64,6 +64,9 @@ pub enum Action {
         rule: DecidingRule,
         /// The reason of its last failure.
         reason: Option<Arc<str>>,
+        /// Whether all clients of its service fail.
+        #[serde(with = "crate::feature_level::since_15_or_left_out")]
+        with_service: bool,
     },
     /// Ends the suspension of a client.
     Resume {

@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::policy::Window;
-use crate::report::{Load, Sample, Summary, Unanswered};
+use crate::report::{Load, Sample, Streams, Summary, Unanswered};
 use crate::status::state::StateName;
 use crate::types::ids::{CircuitId, Name};
 use crate::types::time::ClusterTime;
@@ -73,6 +73,8 @@ pub struct ReportedCalls {
     pub wrong: WrongCalls,
     /// Set if the item says only that the client gets no answers.
     pub unanswered: Option<Unanswered>,
+    /// The streams among the calls.
+    pub streams: Streams,
     /// Only with the option `adaptive`.
     pub adaptive: Option<AdaptiveCalls>,
 }

@@ -489,6 +489,7 @@ fn report_details() -> ReportDetails {
         times: Default::default(),
         client_errors: Default::default(),
         unanswered: None,
+        streams: Default::default(),
     }
 }
 

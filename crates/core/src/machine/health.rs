@@ -9,9 +9,11 @@ use crate::event::{Event, EventKind};
 use crate::report::Totals;
 use crate::selector::Selector;
 use crate::status::condition::Condition;
-use crate::status::division::{Division, Portion};
+use crate::status::division::Division;
 use crate::status::mode::Mode;
-use crate::status::shedding::{Rejection, RunningLimit, Shedding, stated_retry_after_ms};
+use crate::status::shedding::{
+    Rejection, RejectionCause, RunningLimit, Shedding, SheddingCause, stated_retry_after_ms,
+};
 use crate::status::state::StateName;
 use crate::types::ids::CircuitName;
 use crate::types::time::ClusterTime;
@@ -58,8 +60,11 @@ impl<'a> CircuitHealth<'a> {
         self.rejection_under(None, now)
     }
 
-    /// As [`CircuitHealth::rejection`], for the clients that get this portion of a division.
-    pub fn rejection_under(self, portion: Option<Portion>, now: ClusterTime) -> Option<Rejection> {
+    /// As [`CircuitHealth::rejection`], for the clients on one side of a division. `side` is a
+    /// position in [`Division::portions`].
+    pub fn rejection_under(self, side: Option<usize>, now: ClusterTime) -> Option<Rejection> {
+        let side = self.division().zip(side);
+        let portion = side.and_then(|(division, side)| division.portions().nth(side));
         let mut shedding = self.shedding().filter(|_| self.admitted_share() < 1.0)?;
         let mut client_rate = self.0.shed().map_or(0.0, |shed| shed.client_rate);
         if let Some(portion) = portion {
@@ -74,8 +79,15 @@ impl<'a> CircuitHealth<'a> {
         let stated_ms = (self.0.shed()).and_then(|shed| stated_retry_after_ms(shed.retry_at?, now));
         // A client that spreads the time also shortens it, so its jobs would return too early.
         let spreads = !is_down && stated_ms.is_none();
+        let yields = side.is_some_and(|(division, side)| side < division.yielding.len());
         Some(Rejection {
             is_down,
+            cause: match shedding.cause {
+                _ if yields && !is_down => RejectionCause::Yielding,
+                SheddingCause::Outage => RejectionCause::Outage,
+                SheddingCause::Overload => RejectionCause::Overload,
+                SheddingCause::Throttling => RejectionCause::Quota,
+            },
             retry_after_ms: usual_ms.max(stated_ms.unwrap_or(0)),
             backlog: shedding.backlog(client_rate).filter(|_| spreads),
             reason: (self.0.last_reason.clone())
@@ -90,6 +102,11 @@ impl<'a> CircuitHealth<'a> {
         order
             .into_iter()
             .flat_map(|order| order.delays_ms.keys().copied())
+    }
+
+    /// Whether a [stream](crate::report::Streams) has broken, and none has ended well since.
+    pub fn streams_break(self) -> bool {
+        (self.0.controlled()).is_some_and(|fleet| fleet.stream_broke_at.is_some())
     }
 
     /// The circuit's generation, which rises with each transition and each stop.

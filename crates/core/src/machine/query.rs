@@ -83,6 +83,7 @@ impl Machine {
             client_errors: (circuit.client_errors())
                 .map_or_else(Default::default, |totals| totals.counts.clone()),
             unanswered: (circuit.controlled()).and_then(|fleet| fleet.no_answers.as_deref().copied()),
+            failing_services: self.failing_services(circuit),
             mode: circuit.mode_status().map(Box::new),
             incident: circuit.incident().map(Box::new),
             shedding: circuit.shedding().filter(|_| policy.adaptive),

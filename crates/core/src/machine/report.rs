@@ -145,7 +145,7 @@ impl Machine {
             .get_or_insert_with(|| PolicyResolver::new(&self.state));
         let (policies, shared) = (&mut self.policies, &mut self.shared_reports);
         let mut events = EventRecorder::new(&mut self.state, &mut self.counters, &mut self.digest);
-        let mut ignores_failures = false;
+        let (mut outcomes, mut ignores_failures) = (item.summary, false);
         let reply = self.circuits.change_named(&item.name, likely_id, |id, circuit| {
             resolver.update_source(circuit, policies);
             let resolved = resolver.resolve(circuit.policy_source.as_ref());
@@ -158,6 +158,9 @@ impl Machine {
             let item = extended.as_ref().and_then(Option::as_deref).unwrap_or(item);
             let effect = circuit.report(item, reporter, rules, &mut self.observations);
             ignores_failures = effect.ignores_failures();
+            let counted = item.for_totals(level);
+            let item = &*counted;
+            outcomes = item.summary;
             let after = CircuitView::of(circuit);
             let condition = circuit.replicated_condition();
             let shares =
@@ -186,7 +189,7 @@ impl Machine {
             }
         });
         let reply = reply.unwrap_or(ItemReply::NotFound);
-        self.counters.count_item(&item.summary, ignores_failures, &reply);
+        self.counters.count_item(&outcomes, ignores_failures, &reply);
         reply
     }
 }

@@ -10,7 +10,7 @@ use crate::command::ReportItem;
 use crate::event::{Cause, DecidingRule, Event, EventDetails, EventKind, RuleKind, ShadowStates};
 use crate::feature_level::FeatureLevel;
 use crate::policy::EffectivePolicy;
-use crate::report::{ClientErrors, Order, ReportDetails, Summary};
+use crate::report::{Order, ReportDetails, Summary};
 use crate::status::mode::Mode;
 use crate::status::state::StateName;
 use crate::types::metadata::Metadata;
@@ -237,7 +237,7 @@ fn report_details(
         report.sample = report.sample.filter(|sample| *sample != item.summary.sample());
         (report.order, report.calls_per_pick, report.load) = (Order::default(), 0, None);
         (report.facts, report.findings, report.offline, report.times) = Default::default();
-        (report.client_errors, report.unanswered) = (ClientErrors::default(), None);
+        (report.client_errors, report.unanswered, report.streams) = Default::default();
         report.consecutive.take_if(|_| !level.has_fleet_protocol());
         report.shares_events &= level.has_fleet_protocol();
         report.results.take_if(|_| !level.has_call_results());

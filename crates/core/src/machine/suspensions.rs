@@ -5,16 +5,18 @@
 //! about a circuit. [`crate::circuit::fleet`] explains suspensions.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Machine;
+use crate::circuit::Circuit;
 use crate::circuit::fleet::FleetState;
 use crate::circuit::fleet::suspended::Suspended;
 use crate::command::query::Availability;
 use crate::event::DecidingRule;
 use crate::status::mode::Mode;
 use crate::status::state::StateName;
-use crate::types::ids::CircuitName;
+use crate::types::ids::{CircuitName, Name};
 use crate::types::time::ClusterTime;
 
 /// The most sessions in a suspension for a reader whose session is not known.
@@ -48,6 +50,8 @@ pub struct Suspension {
     pub pause_ms: u64,
     /// The reason of the failure that began the newest pause.
     pub reason: Option<Arc<str>>,
+    /// Set if the whole service of the client fails, while another one succeeds.
+    pub failing_service: Option<Name>,
 }
 
 impl Machine {
@@ -92,7 +96,9 @@ impl Machine {
         }
         named.sort_by_key(|(_, own)| Reverse(own.revision));
         named.truncate(MAX_NAMED_SESSIONS);
-        let (_, newest) = named.first()?;
+        let (session, newest) = named.first()?;
+        // Without a session, the reader can be a client of any service.
+        let is_service = newest.with_service && !sessions.is_empty();
         Some(Suspension {
             generation: self.circuit(name)?.generation,
             revision: newest.revision,
@@ -100,7 +106,19 @@ impl Machine {
             ends_at: named.iter().filter_map(|(_, own)| own.probe_at).min(),
             pause_ms: newest.pause_ms,
             reason: newest.reason.clone(),
+            failing_service: self.service_of(*session).filter(|_| is_service).map(Name::from),
         })
+    }
+
+    /// The services whose clients are suspended because they all fail, ordered by name.
+    pub(super) fn failing_services(&self, circuit: &Circuit) -> Vec<Name> {
+        let is_obeyed = circuit.mode() == Mode::Normal && circuit.state_name() == StateName::Closed;
+        let fleet = circuit.controlled().filter(|_| is_obeyed);
+        let services: BTreeSet<_> = (fleet.into_iter().flat_map(|fleet| &fleet.suspended))
+            .filter(|(_, own)| own.with_service && own.lasts(self.state.time))
+            .filter_map(|(session, _)| self.service_of(*session))
+            .collect();
+        services.into_iter().map(Name::from).collect()
     }
 
     /// Since when a closed circuit waits for the outcomes of other clients before it opens.

@@ -113,12 +113,30 @@ pub(crate) fn stated_retry_after_ms(retry_at: ClusterTime, now: ClusterTime) -> 
 pub struct Rejection {
     /// Whether the fleet is stopped, so that only probe traffic passes.
     pub is_down: bool,
+    /// Why the call is rejected.
+    pub cause: RejectionCause,
     /// After how many milliseconds to try again.
     pub retry_after_ms: u64,
     /// The reason of the last failure, if that belongs to the incident.
     pub reason: Option<Arc<str>>,
     /// Under a limit: how a client spreads that time over its rejections.
     pub backlog: Option<Backlog>,
+}
+
+named_enum! {
+    /// Why a shedding rejects the calls of one client.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+    #[non_exhaustive]
+    pub enum RejectionCause {
+        /// Almost all calls fail.
+        Outage = "outage",
+        /// The dependency answers fewer calls than it gets.
+        Overload = "overload",
+        /// A rate limit of the dependency refuses calls.
+        Quota = "quota",
+        /// The client's service is deprioritized, and leaves the limit to the other services.
+        Yielding = "yielding",
+    }
 }
 
 /// How a client queues the calls that it rejects. Times are milliseconds.

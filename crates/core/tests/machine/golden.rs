@@ -149,6 +149,7 @@ scripts! {
     stale_timers
     stalls
     status
+    streams
     summaries
     suspensions
     the_time_to_retry_grows_with_the_excess

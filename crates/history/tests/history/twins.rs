@@ -361,6 +361,7 @@ fn item(
     let has_failure = calls.iter().any(|(outcome, _)| *outcome == Outcome::Failure);
     let details = ReportDetails {
         unanswered: None,
+        streams: Default::default(),
         sample,
         classes,
         order,

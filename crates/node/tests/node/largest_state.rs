@@ -143,6 +143,7 @@ async fn fill_circuit(replica: &Replica) {
         circuit,
         generation,
         action: Action::Suspend {
+            with_service: false,
             client: u128::MAX - client as u128,
             pause_ms: MAX_EXPIRY_MS,
             rule: DecidingRule {

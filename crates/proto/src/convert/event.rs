@@ -127,6 +127,7 @@ fn add_details(details: &EventDetails, message: &mut v1::Event) {
             times: _,
             client_errors: _,
             unanswered: _,
+            streams: _,
         } = report;
         message.results = results.as_deref().map(|results| Box::new(results.into()));
         message.classes = classes_message(classes);

@@ -9,7 +9,7 @@ use brama_core::limits::{
 };
 use brama_core::report::{
     CallResults, ClientErrors, FailureTimes, Load, OfflineCalls, Order, Outcome, ReportDetails, Sample,
-    Unanswered,
+    Streams, Unanswered,
 };
 use brama_core::types::text::cut;
 use brama_core::{Metadata, Name, Refusal, Summary};
@@ -82,6 +82,11 @@ pub fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
         client_errors: client_errors(&item.client_errors),
         unanswered: (item.unanswered)
             .map(|v1::Unanswered { running, cancelled }| Unanswered { running, cancelled }),
+        streams: item.streams.map_or_else(Streams::default, |streams| Streams {
+            first_items: streams.first_items,
+            completed: streams.completed,
+            broken: streams.broken,
+        }),
         offline: item.offline.map(|calls| {
             Box::new(OfflineCalls {
                 probe_age_ms: calls.probe_age_ms,
@@ -394,6 +399,13 @@ impl From<&ReportItem> for v1::ReportItem {
             }),
             unanswered: (details.and_then(|details| details.unanswered))
                 .map(|Unanswered { running, cancelled }| v1::Unanswered { running, cancelled }),
+            streams: (details.map(|details| details.streams))
+                .filter(|streams| *streams != Streams::default())
+                .map(|streams| v1::Streams {
+                    first_items: streams.first_items,
+                    completed: streams.completed,
+                    broken: streams.broken,
+                }),
             offline: (details.and_then(|details| details.offline.as_deref())).map(|calls| v1::OfflineCalls {
                 successes: calls.successes,
                 probe_age_ms: calls.probe_age_ms,

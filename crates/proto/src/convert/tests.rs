@@ -88,6 +88,7 @@ fn rule(kind: Kind) -> v1::ClassRule {
 fn item() -> v1::ReportItem {
     v1::ReportItem {
         unanswered: None,
+        streams: Default::default(),
         name: named(Some("team"), "api"),
         generation: Some(3),
         summary: Some((&Summary::of(Outcome::Failure)).into()),

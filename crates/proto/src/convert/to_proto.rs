@@ -121,6 +121,9 @@ impl From<&CircuitStatus> for v1::Circuit {
             slow_calls: status.slow_calls,
             slow_failures: status.slow_failures,
             wrong_requests: status.wrong_requests,
+            failing_services: (!status.failing_services.is_empty()).then(|| v1::FailingServices {
+                names: status.failing_services.iter().map(ToString::to_string).collect(),
+            }),
             unanswered: status.unanswered.map(|unanswered| v1::NoAnswers {
                 since: Some(timestamp(unanswered.since)),
                 running: unanswered.calls.running,

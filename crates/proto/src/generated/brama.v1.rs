@@ -668,6 +668,15 @@ pub struct Circuit {
     /// on.
     #[prost(message, optional, tag = "40")]
     pub unanswered: ::core::option::Option<NoAnswers>,
+    /// Set while whole services fail and another one succeeds. From feature level 15 on.
+    #[prost(message, optional, tag = "41")]
+    pub failing_services: ::core::option::Option<FailingServices>,
+}
+/// Services whose clients all fail, and are suspended.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FailingServices {
+    #[prost(string, repeated, tag = "1")]
+    pub names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// A time in which no client of a circuit gets an answer.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1574,6 +1583,23 @@ pub struct ReportItem {
     /// feature level 15 on.
     #[prost(message, optional, tag = "18")]
     pub unanswered: ::core::option::Option<Unanswered>,
+    /// The streams among the calls. It has no effect below feature level 15.
+    #[prost(message, optional, tag = "19")]
+    pub streams: ::core::option::Option<Streams>,
+}
+/// A stream is reported at its first item and at its end, and counts once in the totals.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Streams {
+    /// The successes of `summary` that are the first item of a stream. The totals leave them out.
+    #[prost(uint64, tag = "1")]
+    pub first_items: u64,
+    /// Streams that have ended well after such a success. They are in no other count, and add
+    /// successes only to the totals.
+    #[prost(uint64, tag = "2")]
+    pub completed: u64,
+    /// The failures that came after the first item of a stream.
+    #[prost(uint64, tag = "3")]
+    pub broken: u64,
 }
 /// The calls of one client that have begun and have got no answer. They count for no rule.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -11587,6 +11613,9 @@ pub struct ViewRejection {
     /// The most that earlier rejections add.
     #[prost(uint64, tag = "5")]
     pub max_backlog_ms: u64,
+    /// "outage", "overload", "quota" or "yielding".
+    #[prost(string, tag = "6")]
+    pub cause: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ViewMode {
@@ -11621,6 +11650,9 @@ pub struct Suspension {
     pub remaining_ms: ::core::option::Option<u64>,
     #[prost(string, optional, tag = "4")]
     pub reason: ::core::option::Option<::prost::alloc::string::String>,
+    /// What the rejections say in place of the client's own text, if its whole service fails.
+    #[prost(string, optional, tag = "5")]
+    pub message: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ViewClass {
@@ -11676,6 +11708,10 @@ pub struct Reporting {
     /// Count the running calls, and give each item a `load`.
     #[prost(bool, tag = "12")]
     pub load: bool,
+    /// Report the first item of a stream as a success: see `ReportItem.streams`. It is false while
+    /// streams break, and for a policy with a rate.
+    #[prost(bool, tag = "13")]
+    pub first_items: bool,
 }
 /// A simple breaker for the time without a cluster.
 #[derive(Clone, Copy, PartialEq, ::prost::Message)]

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::schema::{Kind, MessageType, Shape};
 
 /// The requests that report calls, and the messages that no other request contains.
-const REPORTS: [&str; 13] = [
+const REPORTS: [&str; 14] = [
     "ReportRequest",
     "SuccessRequest",
     "FailureRequest",
@@ -23,6 +23,7 @@ const REPORTS: [&str; 13] = [
     "MemberFacts",
     "OfflineCalls",
     "Unanswered",
+    "Streams",
     "Session",
 ];
 

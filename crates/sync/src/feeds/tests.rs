@@ -183,6 +183,28 @@ fn a_stream_is_told_of_another_limit_although_that_has_no_event() {
 /// own share counts, which the test caps at 0.5: a sample stands for 2 calls. The test also checks
 /// that absurd values in the report are cut to their bounds.
 #[test]
+fn clients_that_sample_are_told_when_streamed_calls_break() {
+    let (mut node, mut feeds, now) = (Node::with_adaptive_circuit(), feeds(), Instant::now());
+    let (client, wanted) = (ClientId::of_stream("one"), vec![Wanted::new(name(), "", 0)]);
+    let added = feeds.add(&node, client, Vec::new(), wanted, Waker::noop().clone(), now);
+    let (id, _) = added.unwrap();
+    feeds.set_quorum(true);
+    let mut first_items = |node: &Node| {
+        feeds.read_events(node, now);
+        let views = feeds.take_changes(id, node, false, now).views;
+        Some(views.first()?.report?.first_items)
+    };
+    assert_eq!(first_items(&node), Some(true));
+    for (client, broken, expected) in [(7, 0, None), (8, 1, Some(false))] {
+        let mut batch = success(client, None);
+        batch.items[0].summary = Summary::of_failures(1);
+        batch.items[0].details.as_mut().unwrap().streams.broken = broken;
+        node.apply(Command::Report(batch));
+        assert_eq!(first_items(&node), expected);
+    }
+}
+
+#[test]
 fn a_sample_stands_for_the_share_that_its_client_states() {
     let (mut node, mut feeds) = (Node::with_adaptive_circuit(), feeds());
     let stated = v1::Load {

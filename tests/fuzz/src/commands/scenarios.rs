@@ -43,6 +43,7 @@ fn suspension() -> Scenario {
     let mut scenario = Scenario::fleet(Policy::new());
     scenario.report(1, Summary::of_failures(5), None);
     scenario.decide(Action::Suspend {
+        with_service: false,
         client: 1,
         pause_ms: 500,
         rule: DecidingRule {

@@ -36,6 +36,7 @@ fn a_suspended_client_stops_until_its_own_probe_succeeds() {
         });
         status_views::remove_holds(&mut view.message);
         view.message.suspension = Some(v1::Suspension {
+            message: None,
             revision,
             sessions: sessions.iter().map(|id| id.to_be_bytes().to_vec()).collect(),
             remaining_ms: None,
@@ -82,6 +83,7 @@ fn a_new_suspension_replaces_the_running_one() {
     let send = |circuit: &mut Test, revision, remaining_ms: Option<u64>| {
         let mut view = view(&status(StateName::Closed, 1, revision));
         view.message.suspension = remaining_ms.map(|ms| v1::Suspension {
+            message: None,
             revision,
             sessions: vec![SESSION.to_be_bytes().to_vec()],
             remaining_ms: Some(ms),

@@ -66,6 +66,10 @@ pub(crate) fn circuit(circuit: v1::Circuit) -> Result<CircuitStatus, Error> {
                 cancelled: unanswered.cancelled,
             },
         }),
+        failing_services: (circuit.failing_services.into_iter())
+            .flat_map(|services| services.names)
+            .map(Into::into)
+            .collect(),
         client_errors: convert::client_errors(&circuit.client_errors),
         incident: circuit.incident.as_deref().map(convert::incident).map(Box::new),
         mode: circuit.mode.as_ref().and_then(convert::mode_status).map(Box::new),

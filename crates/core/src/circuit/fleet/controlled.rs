@@ -63,6 +63,9 @@ const MAX_WAIT_MS: u64 = 450;
 const FLEET_GRACE_FROM_MS: u64 = 100;
 /// The same for a circuit with only one client.
 const SINGLE_GRACE_FROM_MS: u64 = 250;
+/// After a broken stream, clients judge streams by their ends for at least this long, in
+/// milliseconds. Otherwise the stray breaks of a busy fleet would change its views all the time.
+const MIN_BREAKING_MS: u64 = 2000;
 
 impl Circuit {
     pub(crate) fn fleet(&self) -> Option<&FleetState> {
@@ -116,6 +119,7 @@ impl Circuit {
             self.prepare_fleet(rules);
         }
         let is_closed = self.state == State::Closed;
+        let is_probing = !is_closed || self.has_probe_traffic();
         let Some(fleet) = self.controlled_mut() else {
             return self.follow_client_8(input, is_late, reason, rules);
         };
@@ -127,6 +131,16 @@ impl Circuit {
         fleet
             .no_answers
             .take_if(|_| ended.successes > 0 || ended.failures > 0);
+        // A probe reports its first item only after it has flowed, so that item shows a recovery.
+        let has_recovered = |broke_at: &mut ClusterTime| match is_probing {
+            true => ended.successes > 0,
+            false => ended.successes > input.streams.first_items && now >= broke_at.plus_ms(MIN_BREAKING_MS),
+        };
+        if input.streams.broken > 0 {
+            fleet.stream_broke_at = Some(now);
+        } else if !is_late {
+            fleet.stream_broke_at.take_if(has_recovered);
+        }
         // `ended` has each call by its result, a slow one too. `calls`, below, has a slow call only
         // as slow.
         if input.ended().summary.successes > 0 {

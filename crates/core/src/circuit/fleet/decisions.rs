@@ -68,12 +68,15 @@ impl Circuit {
                     client,
                     pause_ms,
                     rule,
+                    with_service,
                     ..
                 },
                 true,
             ) => {
                 effect.get_or_insert_default().pause =
                     self.suspend(*client, rule.clone(), Some(*pause_ms), rules);
+                self.controlled_mut()?.suspended.get_mut(client)?.with_service =
+                    *with_service && rules.level.names_failing_services();
             }
             // Ends the suspension of a client.
             (Action::Resume { client }, _) => drop(fleet.suspended.remove(client)),

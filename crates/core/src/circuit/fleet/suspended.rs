@@ -42,6 +42,9 @@ pub struct Suspended {
     /// the current pause. It identifies the pause, so a client that is told of it twice pauses only
     /// once.
     pub revision: u64,
+    /// Whether all clients of its service fail, so that its host is not to blame.
+    #[serde(with = "crate::feature_level::since_15")]
+    pub with_service: bool,
 }
 
 impl Suspended {
@@ -55,6 +58,7 @@ impl Suspended {
             pause_ms: pause_ms.unwrap_or(MAX_EXPIRY_MS),
             probe_at: pause_ms.map(|ms| now.plus_ms(ms)),
             revision: 0,
+            with_service: false,
         }
     }
 

@@ -4,7 +4,7 @@ use super::{TIME, name};
 use crate::command::{Batch, Bootstrap, Command, Register, ReportBatch, ReportItem, SessionStamp};
 use crate::controller::decision::{Action, Decision};
 use crate::event::incident::Trigger;
-use crate::report::{NoAnswers, ReportDetails, Summary, Unanswered};
+use crate::report::{NoAnswers, ReportDetails, Streams, Summary, Unanswered};
 use crate::types::ids::{CircuitId, ClusterId};
 use crate::{FeatureLevel, Machine};
 
@@ -24,6 +24,11 @@ pub(super) fn batch() -> Batch {
     };
     let details = ReportDetails {
         unanswered: Some(NO_ANSWERS.calls),
+        streams: Streams {
+            first_items: 0,
+            completed: 300,
+            broken: 0,
+        },
         ..ReportDetails::default()
     };
     let report = ReportBatch {

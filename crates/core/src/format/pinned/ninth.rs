@@ -65,6 +65,7 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
                 load: Some(load),
                 client_errors: Default::default(),
                 unanswered: None,
+                streams: Default::default(),
                 times: match level.has_failure_times() {
                     true => FailureTimes {
                         timed_out_after_ms: 700,
@@ -159,6 +160,7 @@ pub(super) fn batch(level: FeatureLevel) -> Batch {
             Action::Suspend {
                 client: 302,
                 pause_ms: 500,
+                with_service: false,
                 rule: rule.clone(),
                 reason: Some("why".into()),
             },

@@ -10,7 +10,7 @@ use brama_core::policy::{
     ClassRule, ClassRules, Expiry, ExpiryStrategy, GlobalOptions, Policy, PolicyOption, Window,
 };
 use brama_core::report::meaning::{Facts, Group};
-use brama_core::report::{OfflineCalls, ReportDetails, Sample};
+use brama_core::report::{OfflineCalls, ReportDetails, Sample, Streams};
 use brama_core::{FeatureLevel, Metadata, Name, Summary};
 use goldenscript::ArgumentConsumer;
 
@@ -128,6 +128,11 @@ impl<'a> Arguments<'a> {
         };
         let mut details = ReportDetails {
             unanswered: None,
+            streams: Streams {
+                first_items: self.number("first_items")?.unwrap_or(0),
+                completed: self.number("completed")?.unwrap_or(0),
+                broken: self.number("broken")?.unwrap_or(0),
+            },
             classes,
             retry_after_ms: self.duration("retry_after")?,
             sample: self.text("sample").map(sample).transpose()?,

@@ -68,6 +68,13 @@ pub(crate) fn run(script: &mut Script, command: &str, arguments: &mut Arguments<
         "admits" => decisions::admits(script, arguments),
         "incident" => decisions::incident(script, arguments),
         "offer" => candidates(script, arguments),
+        "first_items" => {
+            let circuit = script.machine.health(&name(arguments.required("the circuit")?));
+            Ok(format!(
+                "streams_break={}",
+                circuit.ok_or("not found")?.streams_break()
+            ))
+        }
         "largest_service" => Ok(format!("{:?}", script.machine.largest_service())),
         "kept" => Ok(kept(script)),
         "resume" => match script.machine.resumption(script.now(), false) {

@@ -34,6 +34,7 @@ fn action(arguments: &mut Arguments<'_>, now: ClusterTime) -> Result<Action> {
     let client = arguments.number("client")?.ok_or("client is missing");
     Ok(match arguments.required("the action")? {
         "suspend" => Action::Suspend {
+            with_service: false,
             client: client?,
             pause_ms: arguments.duration("pause")?.ok_or("pause is missing")?,
             rule: five_failures(),
@@ -159,10 +160,17 @@ pub(crate) fn divided(script: &Script, arguments: &mut Arguments<'_>) -> Result<
     let lines = sides
         .chain(["others".to_owned()])
         .zip(division.portions())
-        .map(|(side, portion)| {
-            let rejection = circuit.rejection_under(Some(portion), script.machine.time());
+        .enumerate()
+        .map(|(position, (side, portion))| {
+            let rejection = circuit.rejection_under(Some(position), script.machine.time());
+            let cause = rejection
+                .as_ref()
+                .map_or("none", |rejection| rejection.cause.name());
             let advice = rejection.map(|rejection| (rejection.retry_after_ms, rejection.backlog));
-            format!("{side}: running={} advice={advice:?}", portion.limit.running)
+            format!(
+                "{side}: running={} advice={advice:?} cause={cause}",
+                portion.limit.running
+            )
         });
     Ok(Vec::from_iter(lines).join("\n"))
 }

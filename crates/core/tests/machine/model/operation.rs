@@ -149,6 +149,7 @@ impl Item {
         }
         let details = ReportDetails {
             unanswered: None,
+            streams: Default::default(),
             sample: self.sample,
             classes,
             retry_after_ms: self.retry_after_ms,

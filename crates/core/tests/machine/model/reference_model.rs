@@ -307,6 +307,7 @@ impl ReferenceModel {
             slow_failures: 0,
             wrong_requests: 0,
             unanswered: None,
+            failing_services: Default::default(),
             client_errors: Default::default(),
             incident: None,
             shedding: None,

@@ -160,6 +160,7 @@ fn reports_are_converted_with_all_fields() {
     );
     let details = ReportDetails {
         unanswered: None,
+        streams: Default::default(),
         sample: Some(Sample {
             calls: 30,
             failures: 20,
@@ -276,6 +277,7 @@ fn single_outcomes_are_converted_to_reports() {
     assert_eq!(batch.session.map(|stamp| stamp.sequence), Some(1));
     let details = ReportDetails {
         unanswered: None,
+        streams: Default::default(),
         sample: None,
         classes: vec![("503".into(), 1)],
         retry_after_ms: Some(5),

@@ -160,6 +160,7 @@ fn details() -> EventDetails {
         }),
         report: Some(Box::new(ReportDetails {
             unanswered: None,
+            streams: Default::default(),
             sample: Some(Sample {
                 calls: 14,
                 failures: 15,
@@ -287,6 +288,7 @@ fn circuits_are_converted_with_all_fields() {
     };
     let status = CircuitStatus {
         unanswered: None,
+        failing_services: Default::default(),
         name: CircuitName::new(None, "i").unwrap(),
         state: StateName::Open,
         generation: 2,
@@ -362,6 +364,7 @@ fn circuits_are_converted_with_all_fields() {
     };
     let expected = v1::Circuit {
         unanswered: None,
+        failing_services: Default::default(),
         condition: v1::Condition::Forced.into(),
         replicated_condition: v1::Condition::Forced.into(),
         condition_incomplete: false,

@@ -172,6 +172,7 @@ fn shed() -> impl Strategy<Value = Action> {
 fn decision() -> impl Strategy<Value = Operation> {
     let suspend = (CLIENTS, select(vec![20, 500, 4000]), text()).prop_map(|(client, pause_ms, reason)| {
         Action::Suspend {
+            with_service: false,
             client,
             pause_ms,
             rule: five_failures(),

@@ -172,6 +172,7 @@ impl ReferenceModel {
                 pause_ms,
                 rule,
                 reason,
+                ..
             } => {
                 fleet.stop(client, rule.clone(), Some(pause_ms), now);
                 fleet.new_pause = Some((Found::new(rule, vec![client]), Some(now.plus_ms(pause_ms))));
