@@ -179,9 +179,11 @@ class Run:
     ) -> Json:
         return self._ask("calls", outcomes=outcomes * repeat, error=error * error_repeat, **fields)
 
-    def do_try(self, outcome: str = "ignored", takes_ms: int = 0, **fields: object) -> Json:
+    def do_try(self, outcome: str = "ignored", takes_ms: int = 0, items: int = 0, **fields: object) -> Json:
         answer = self._ask("begin", call="try")
         if answer.get("admitted"):
+            for _ in range(items):
+                self._ask("item", call="try")
             self.do_sleep(takes_ms)
             answer |= self._ask("end", call="try", outcome=outcome, **fields)
         return answer
@@ -199,7 +201,7 @@ class Run:
         return {"rejected": len(calls) - len(running)}
 
     def do_fail(self, classes: list[str]) -> Json:
-        answers = [self.do_try("failure", 0, reason="boom", **{"class": name}) for name in classes]
+        answers = [self.do_try("failure", 0, 0, reason="boom", **{"class": name}) for name in classes]
         return {"admitted": sum(answer["admitted"] for answer in answers)}
 
     def do_respond(self, statuses: list[int]) -> None:
