@@ -20,6 +20,7 @@
 //! | --- | --- |
 //! | a view arrives | [`Gate::on_view`] |
 //! | a call begins | [`Gate::try_decide`]. If that is not enough, [`Gate::poll`] |
+//! | a stream has an item | [`Gate::on_item`] |
 //! | a call ends | [`Gate::end`] |
 //! | the [`ReportSchedule`] says so | [`Gate::take_items`] |
 //! | that batch is answered | [`Gate::on_batch_done`] |

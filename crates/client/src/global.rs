@@ -12,6 +12,8 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwapOption, Guard};
 use brama_core::policy::Policy;
+use futures::StreamExt;
+use futures::stream::BoxStream;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::admission::{Follows, Registration};
@@ -20,6 +22,8 @@ use crate::blocking;
 use crate::calls::admission::Decision;
 use crate::calls::permit::{OwnedPermit, Permit};
 use crate::calls::running::Running;
+use crate::calls::stream::StreamCall;
+use crate::calls::within::{Elapsed, WithinError};
 use crate::client::Client;
 use crate::client::circuit::Circuit;
 use crate::client::standalone;
@@ -186,21 +190,42 @@ pub fn run_blocking<T>(permit: &mut OwnedPermit, body: impl FnOnce() -> T) -> T 
     Running::new(permit).enter(body)
 }
 
+/// As [`run`] and [`complete`], for a function with a `stream_timeout`.
+///
+/// # Errors
+/// That of `body`, or the timeout.
+pub async fn run_stream<'a, T: 'a, E: From<Elapsed> + 'a, O: ErrorOutcome>(
+    permit: OwnedPermit,
+    stream_timeout: Duration,
+    body: impl Future<Output = Result<BoxStream<'a, Result<T, E>>, E>>,
+    on_error: impl Fn(&E) -> O + Send + 'a,
+) -> Result<BoxStream<'a, Result<T, E>>, E> {
+    let judge = move |error: &E| on_error(error).ending(&Err::<(), _>(error));
+    let mut call = StreamCall::new(permit, Some(stream_timeout));
+    let source = call.open(body, |opened| opened.as_ref().err().map(&judge)).await;
+    let mut stream = call.watch(source.map_err(WithinError::flatten)?, Ending::Ignored);
+    let items = futures::stream::poll_fn(move |context| {
+        let item = Pin::new(&mut stream).poll_item(context, futures::Stream::poll_next, &judge);
+        item.map_err(WithinError::flatten)
+    });
+    Ok(items.boxed())
+}
+
 /// What the argument `on_error` of `#[circuit_breaker]` can return.
 pub trait ErrorOutcome {
-    /// Reports the outcome of a call with this result.
-    fn complete<T, E>(self, permit: OwnedPermit, result: &Result<T, E>);
+    /// The end of a call with this result.
+    fn ending<T, E>(self, result: &Result<T, E>) -> Ending;
 }
 
 impl ErrorOutcome for Classified {
-    fn complete<T, E>(self, mut permit: OwnedPermit, result: &Result<T, E>) {
-        permit.end(self.ending_of(result));
+    fn ending<T, E>(self, result: &Result<T, E>) -> Ending {
+        self.ending_of(result)
     }
 }
 
 impl ErrorOutcome for Failure {
-    fn complete<T, E>(self, mut permit: OwnedPermit, result: &Result<T, E>) {
-        permit.end(Ending::Failure(self.of(result)));
+    fn ending<T, E>(self, result: &Result<T, E>) -> Ending {
+        Ending::Failure(self.of(result))
     }
 }
 
@@ -211,13 +236,11 @@ pub fn complete<T, E, O: ErrorOutcome>(
     on_value: impl FnOnce(&T) -> Ending,
     on_error: impl FnOnce(&E) -> O,
 ) {
-    match result {
-        Ok(value) => {
-            let ending = crate::calls::unseen::check::<T>(&mut permit, on_value(value));
-            permit.end(ending);
-        }
-        Err(error) => on_error(error).complete(permit, result),
-    }
+    let ending = match result {
+        Ok(value) => crate::calls::unseen::check::<T>(&mut permit, on_value(value)),
+        Err(error) => on_error(error).ending(result),
+    };
+    permit.end(ending);
 }
 
 enum Acquired {

@@ -27,6 +27,7 @@
 //!   [`Circuit::try_acquire`] and [`Permit`] are its parts, for
 //!   other kinds of calls. [`Circuit::wrap`] guards a tower service, and `#[circuit_breaker]` a
 //!   function.
+//! - [`Circuit::call_stream`] guards a stream, and [`Circuit::call_http`] a response with its body.
 //! - [`Client::subscribe`] and [`Client::watch`] return events.
 //! - [`Client::session`] reports outcomes that the program has counted itself.
 //! - [`Circuit::set_mode`], [`Client::bulk`] and [`Client::put_profile`] are for operators.
@@ -109,12 +110,15 @@ pub use brama_core::{CircuitName, ClusterTime, Metadata, Name, Summary};
 pub use crate::admission::OnUnreachable;
 pub use crate::calls::admission::{Decision, TryAcquire};
 #[cfg(feature = "tower")]
+pub use crate::calls::body::GuardedHttp;
+#[cfg(feature = "tower")]
 pub use crate::calls::classified::HttpStatusAndHeaders;
 #[cfg(feature = "tower")]
 pub use crate::calls::layer::{
     CircuitLayer, Classify, ErrorIsFailure, GrpcStatus, Guarded, GuardedFuture, HttpStatus, HttpStatusBy,
 };
 pub use crate::calls::permit::{OwnedPermit, Permit};
+pub use crate::calls::stream::GuardedStream;
 pub use crate::calls::within::{Elapsed, WithinError};
 pub use crate::client::Client;
 pub use crate::client::builder::ClientBuilder;
@@ -131,7 +135,7 @@ pub use crate::session::cache::connectivity::{Health, HealthEvent, Mode};
 pub use crate::session::item::Item;
 pub use crate::session::report_task::ReportStats;
 pub use crate::session::reporter::{ReportError, Reporter};
-pub use crate::types::call_error::{CallError, NotMade, Rejection, RejectionCause};
+pub use crate::types::call_error::{CallError, NotMade, Rejection, RejectionCause, SheddingRejectionCause};
 pub use crate::types::cursor::Cursor;
 pub use crate::types::error::Error;
 pub use crate::types::origins::{LayerValue, OptionOrigin};
@@ -208,6 +212,6 @@ pub use brama_macros::circuit_breaker;
 pub mod __guard {
     pub use crate::calls::within::within;
     pub use crate::global::returned::{EndingOfDebug, EndingOfResponse, EndingOfValue, Returned};
-    pub use crate::global::{acquire, acquire_blocking, complete, run, run_blocking};
+    pub use crate::global::{acquire, acquire_blocking, complete, run, run_blocking, run_stream};
     pub use crate::outcome::macro_reason::{ErrorRef, ReasonOfError, ReasonOfPointer, ReasonOfText};
 }

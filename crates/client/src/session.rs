@@ -8,6 +8,8 @@ pub(crate) mod feed;
 pub(crate) mod hooks;
 pub(crate) mod item;
 mod node_search;
+#[cfg(feature = "opentelemetry")]
+pub(crate) mod open_telemetry;
 mod open_views;
 mod policy_differences;
 pub(crate) mod policy_notes;

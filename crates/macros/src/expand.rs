@@ -13,7 +13,9 @@ struct Arguments {
     client: Option<Expr>,
     policy: Option<Expr>,
     follow_deployment: Option<Expr>,
+    /// The value of `timeout` or of `stream_timeout`. Both limit the body of the function.
     timeout: Option<Expr>,
+    returns_stream: bool,
     on_error: Option<Path>,
     fallback: Option<Path>,
 }
@@ -32,6 +34,7 @@ impl Parse for Arguments {
             policy: None,
             follow_deployment: None,
             timeout: None,
+            returns_stream: false,
             on_error: None,
             fallback: None,
         };
@@ -47,11 +50,19 @@ impl Parse for Arguments {
                 "client" => once(&mut arguments.client, &key, input.parse()?)?,
                 "policy" => once(&mut arguments.policy, &key, input.parse()?)?,
                 "follow_deployment" => once(&mut arguments.follow_deployment, &key, input.parse()?)?,
-                "timeout" => once(&mut arguments.timeout, &key, input.parse()?)?,
+                "timeout" | "stream_timeout" if arguments.timeout.is_some() => {
+                    return Err(Error::new(
+                        key.span(),
+                        "set only one `timeout` or `stream_timeout`",
+                    ));
+                }
+                "timeout" | "stream_timeout" => {
+                    (arguments.timeout, arguments.returns_stream) = (Some(input.parse()?), key != "timeout");
+                }
                 "on_error" => once(&mut arguments.on_error, &key, input.parse()?)?,
                 "fallback" => once(&mut arguments.fallback, &key, input.parse()?)?,
                 other => {
-                    let known = "scope, client, policy, follow_deployment, timeout, on_error, fallback";
+                    let known = "scope, client, policy, follow_deployment, timeout, stream_timeout, on_error, fallback";
                     let message = format!("unknown argument `{other}`; available: {known}");
                     return Err(Error::new(key.span(), message));
                 }
@@ -181,26 +192,30 @@ pub(crate) fn expand(arguments: TokenStream, function: TokenStream) -> syn::Resu
                 }
             }
         },
-        None if sig.asyncness.is_some() => run_async(work),
+        None if sig.asyncness.is_some() => run_async(work.clone()),
         None => quote!(#guard::run_blocking(&mut __brama_permit, move || -> #returned { #(#body)* })),
+    };
+    let on_value = quote!(|__brama_value| #judge_value);
+    let on_error = quote!(|__brama_error| #classify_error);
+    let call = match arguments.returns_stream {
+        true => quote!(#guard::run_stream(__brama_permit, __brama_timeout, #work, #on_error).await),
+        false => quote! {
+            #[allow(clippy::blocks_in_conditions, clippy::let_and_return, clippy::unused_unit)]
+            let __brama_result: #returned = #run;
+            #guard::complete(__brama_permit, &__brama_result, #on_value, #on_error);
+            __brama_result
+        },
     };
     Ok(quote! {
         #(#attrs)*
         #vis #sig {
             #timeout
+            #[allow(unused_mut)]
             let mut __brama_permit = match #acquire {
                 ::core::result::Result::Ok(__brama_permit) => __brama_permit,
                 ::core::result::Result::Err(__brama_refusal) => #otherwise,
             };
-            #[allow(clippy::blocks_in_conditions, clippy::let_and_return, clippy::unused_unit)]
-            let __brama_result: #returned = #run;
-            #guard::complete(
-                __brama_permit,
-                &__brama_result,
-                |__brama_value| #judge_value,
-                |__brama_error| #classify_error,
-            );
-            __brama_result
+            #call
         }
     })
 }
@@ -256,6 +271,7 @@ mod tests {
             error_of(quote!("a", scope = "b", scope = "c"), function())
                 .contains("duplicate argument `scope`")
         );
+        assert!(error_of(quote!("a", timeout = t, stream_timeout = t), function()).contains("only one"));
         let without_result = error_of(
             quote!("a"),
             quote!(

@@ -19,6 +19,9 @@ use proc_macro::TokenStream;
 ///   first call. See `Circuit::follow_deployment`.
 /// - `timeout = expression`: a `Duration`, for async functions. A call without a result within this
 ///   time is cancelled and counts as a failure. `From<Elapsed>` creates the function's error.
+/// - `stream_timeout = expression`: in place of `timeout`, for an async function that returns a
+///   `Result<BoxStream<Result<T, E>>, E>`. The call then ends with that stream, as with
+///   `Circuit::call_stream`.
 /// - `on_error = path`: a `fn(&E) -> Classified`, which decides what an error means for the
 ///   circuit, or a `fn(&E) -> Failure`, if every error is a failure. By default every error is one,
 ///   and `E` must implement `Display`. The errors that `Classified::from_error` names are ignored.

@@ -387,12 +387,13 @@ impl Gate {
     /// Whether an outer call of this generation still shares its slot, after so many failed inner
     /// calls. Otherwise all calls inside a long one would escape shedding.
     pub fn shares_slot(&self, generation: u64, failures: u8) -> bool {
-        let is_down = self
-            .view
-            .shedding_rejection
-            .as_ref()
-            .is_some_and(|shedding| shedding.is_down);
-        generation == self.generation && failures < if is_down { 1 } else { MAX_INNER_FAILURES }
+        generation == self.generation
+            && failures
+                < if self.view.is_down() {
+                    1
+                } else {
+                    MAX_INNER_FAILURES
+                }
     }
 
     /// Decides without the cluster, as the program's [`OnUnreachable`] says.
@@ -439,6 +440,7 @@ impl Gate {
                 rejection.cause = RejectionCause::Forced;
             } else if self.offline.is_suspended {
                 rejection.cause = RejectionCause::Suspended;
+                rejection.message.clone_from(&self.offline.suspension_message);
             } else if !self.settings.is_standalone && rejection.cause != RejectionCause::Ramp {
                 rejection.cause = RejectionCause::Offline;
             }

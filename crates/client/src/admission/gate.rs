@@ -170,6 +170,8 @@ pub struct Gate {
     pub(super) unanswered: UnansweredCalls,
     /// The probes, or calls of a stop, that have returned a query that has not run, in a row.
     pub(super) unrun_probes: u8,
+    /// The longest time from admission to failure of a broken stream. `None`: streams work.
+    pub(super) longest_break: Option<Duration>,
     /// The pause of a consumer after the last rejection.
     pub(super) backoff: Option<Backoff>,
     pub(super) watched_calls: WatchedCalls,
@@ -214,6 +216,7 @@ impl Gate {
             retry_delay: RetryDelay::new(seed),
             unanswered: UnansweredCalls::default(),
             unrun_probes: 0,
+            longest_break: None,
             backoff: None,
             rate_alarm: RateAlarm::default(),
             watched_calls: WatchedCalls::default(),
@@ -276,11 +279,6 @@ impl Gate {
     /// The state in the last view. `None`: the circuit is not registered, or not known yet.
     pub(crate) fn known_state(&self) -> Option<StateName> {
         self.view.state
-    }
-
-    /// Whether calls are limited because the dependency throttles them.
-    pub(crate) fn is_throttled(&self) -> bool {
-        self.view.is_throttled
     }
 
     pub(crate) fn obeyed_state(&self) -> Option<StateName> {

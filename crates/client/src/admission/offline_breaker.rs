@@ -52,6 +52,8 @@ pub(super) struct Offline {
     pub(super) is_suspended: bool,
     /// The revision of the last suspension, so that each one is obeyed once.
     pub(super) suspended_at: u64,
+    /// What the cluster wants the rejections of that suspension to say.
+    pub(super) suspension_message: Option<Arc<str>>,
 }
 
 #[derive(Debug)]
@@ -66,6 +68,8 @@ pub(super) struct OfflineBreaker {
     start_time: ClusterTime,
     /// The underlying state. During a mode, calls do not obey it.
     underlying: StateName,
+    generation: u64,
+    has_rates: bool,
     pub(super) has_mode: bool,
     /// The last mode that the breaker was given. That mode may have ended.
     mode_id: Option<ModeId>,
@@ -105,6 +109,17 @@ impl Offline {
         self.breaker.is_some()
     }
 
+    /// Whether the breaker, if there is one, has not changed its state since this generation.
+    pub(super) fn is_current(&self, generation: u64) -> bool {
+        self.breaker
+            .as_ref()
+            .is_none_or(|own| own.generation == generation)
+    }
+
+    pub(super) fn has_rates(&self) -> bool {
+        self.breaker.as_ref().is_some_and(|breaker| breaker.has_rates)
+    }
+
     pub(super) fn set_breaker(&mut self, breaker: OfflineBreaker) {
         self.number += 1;
         self.breaker = Some(Box::new(breaker));
@@ -140,6 +155,8 @@ impl OfflineBreaker {
             started_at: now,
             start_time: ClusterTime::from_micros(1),
             underlying: StateName::Closed,
+            generation: 0,
+            has_rates: false,
             has_mode: false,
             mode_id: None,
             is_inherited: false,
@@ -419,9 +436,10 @@ impl OfflineBreaker {
 
     fn update_closed(&mut self) {
         let status = self.machine.status(&self.name);
-        self.underlying = status
-            .as_ref()
-            .map_or(StateName::Closed, CircuitStatus::underlying_state);
+        if let Some(circuit) = &status {
+            (self.underlying, self.generation) = (circuit.underlying_state(), circuit.generation);
+            self.has_rates = relevance::has_rate_rules(&circuit.policy);
+        }
         self.is_inherited &= self.underlying != StateName::Closed;
         self.has_mode = status.as_ref().is_some_and(|circuit| circuit.mode.is_some());
         let closed = status.filter(|circuit| circuit.state == StateName::Closed && circuit.mode.is_none());

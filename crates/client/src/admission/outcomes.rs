@@ -93,7 +93,7 @@ impl PendingOutcomes {
         {
             // A slow call was counted when it became slow.
             if !outcomes.ends_slow_call {
-                effects.outcomes += outcomes.summary.calls();
+                effects.outcomes += outcomes.summary.calls() + outcomes.streams.completed;
             }
             last.add(outcomes, self.keeps_order);
             self.last_rule = rule.or(self.last_rule.take());
@@ -114,7 +114,7 @@ impl PendingOutcomes {
     }
 
     fn push(&mut self, item: PendingItem, effects: &mut Effects) {
-        let calls = item.calls.summary.calls();
+        let calls = item.outcomes();
         effects.outcomes += calls;
         if self.items.len() >= MAX_ITEMS || !item.has_capacity(&Summary::default()) {
             effects.dropped += calls;

@@ -76,8 +76,9 @@ impl Gate {
         }
         if generation == self.generation {
             self.counted.successes += successes;
+            self.longest_break.take_if(|_| successes > 0);
         } else if successes > 0 {
-            self.append_unordered(reported(generation), of_successes(successes), now);
+            self.append_unordered(reported(generation), of_successes(successes).into(), now);
         }
     }
 
@@ -101,6 +102,7 @@ impl Gate {
             return false;
         }
         self.counted.successes += 1;
+        self.counted.streams.first_items += outcomes.streams.first_items;
         self.counted.number += 1;
         if self.sampler.samples_nth(self.counted.number) {
             self.sample_success(call.generation, now);

@@ -4,6 +4,8 @@
 //! process pause used up too much of the call's time, because that says nothing about the
 //! dependency. See "Decide" and "Stalls" in docs/internals/mechanisms.md.
 
+mod stream;
+
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
@@ -12,6 +14,7 @@ use brama_core::command::PermitId;
 use brama_core::command::reply::Admission;
 use brama_core::report::Outcome;
 
+use self::stream::Progress;
 use super::decide::Inside;
 use super::gate::Gate;
 use super::outcomes::recorded::Outcomes;
@@ -31,14 +34,17 @@ pub struct Ticket {
     pub(super) permit: HeldPermit,
     /// When the call was admitted. `None`: the client has not read the clock, to save time.
     pub(super) admitted_at: Option<Instant>,
-    /// How long the call has waited for the client before its admission.
-    waited: Duration,
+    /// How long the call has waited before its admission. Microseconds keep the ticket small.
+    waited_us: u32,
     /// The call's key in [`WatchedCalls`]. `None`: the call cannot become slow.
     number: Option<NonZeroU64>,
     /// The call's slot. `None`: the call does not count for the load.
     slot: Option<Slot>,
     /// Whether the call goes on after a first answer, as a stream does.
     has_delivered: bool,
+    /// Whether the call is a probe, or was admitted while the dependency was down.
+    tests_recovery: bool,
+    progress: Progress,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -111,15 +117,18 @@ impl Ticket {
             generation,
             permit,
             admitted_at,
-            waited: Duration::ZERO,
+            waited_us: 0,
             number: None,
             slot: None,
             has_delivered: false,
+            tests_recovery: false,
+            progress: Progress::NoItem,
         }
     }
 
     pub(super) fn after(self, waited: Duration) -> Self {
-        Self { waited, ..self }
+        let waited_us = waited.as_micros().try_into().unwrap_or(u32::MAX);
+        Self { waited_us, ..self }
     }
 
     /// The generation of the circuit at the admission. 0: the cluster had not sent one.
@@ -154,9 +163,10 @@ impl Ticket {
     /// Whether a timeout of this call is not the dependency's fault. The bound for the wait is
     /// lower than that for stalls, because the client itself causes the wait.
     fn has_lost_its_time(&self, stalled: Stalled, now: Instant) -> bool {
-        let whole = self.waited + self.age(now).unwrap_or(stalled.span);
+        let waited = Duration::from_micros(self.waited_us.into());
+        let whole = waited + self.age(now).unwrap_or(stalled.span);
         let exceeds = |lost: Duration, part| lost >= MIN_LOST && lost > whole / part;
-        exceeds(self.waited, 10) || exceeds(self.waited + stalled.total, 2)
+        exceeds(waited, 10) || exceeds(waited + stalled.total, 2)
     }
 }
 
@@ -178,6 +188,7 @@ impl Gate {
     /// Makes the ticket of an admitted call, and watches the call if it can become slow.
     pub(super) fn admit(&mut self, generation: u64, permit: HeldPermit, now: Instant) -> Ticket {
         let mut call = Ticket::new(generation, permit, Some(now));
+        call.tests_recovery = call.is_probe() || self.view.is_down();
         if call.is_probe() {
             self.probes.begin(now);
         }
@@ -256,10 +267,20 @@ impl Gate {
         stalled: impl Fn() -> Stalled,
         now: Instant,
     ) -> CallOutcome {
+        // This stream has already counted as a success, and must not hide newer failures.
+        if call.progress == Progress::Counted
+            && matches!(ending, Ending::Success)
+            && self.judges_by_first_item()
+        {
+            self.counted.streams.completed += 1;
+            return CallOutcome::Success;
+        }
         let was_slow = self.end_watch(call, &stalled, now);
         let is_dropped = matches!(ending, Ending::Dropped);
+        let is_stream = call.progress != Progress::NoItem;
         if !call.permit.counts_only_in_totals() {
             if is_dropped
+                && !is_stream
                 && let Some(limit) = self
                     .settings
                     .drop_limit
@@ -276,12 +297,7 @@ impl Gate {
                 Ending::Ignored | Ending::Unrun | Ending::Rejected => self.unanswered.throttle.on_other_end(),
             }
         }
-        let is_stopped = self
-            .view
-            .shedding_rejection
-            .as_ref()
-            .is_some_and(|shedding| shedding.is_down);
-        if call.is_probe() || is_stopped {
+        if call.is_probe() || self.view.is_down() {
             let is_unrun = matches!(ending, Ending::Unrun);
             self.unrun_probes = if is_unrun {
                 self.unrun_probes % MAX_UNRUN_PROBES + 1
@@ -301,7 +317,7 @@ impl Gate {
                 Slot::Own(_) | Slot::Shared => None,
             };
             match &mut ending {
-                Ending::Success => self.load.on_success(latency.unwrap_or(took)),
+                Ending::Success if !is_stream => self.load.on_success(latency.unwrap_or(took)),
                 Ending::Failure(failure) => {
                     if failure.class == Some(class::TIMEOUT) {
                         // The late timeout of a stream is no good guess for the timeout of calls.
@@ -317,19 +333,15 @@ impl Gate {
                 _ => {}
             }
         }
-        if call.is_probe() {
-            // Siblings may wait for this probe.
-            self.effects.wakes = true;
-            let end = match ending {
-                Ending::Success | Ending::ClientError(_) => ProbeEnd::Success,
-                Ending::Failure(_) if is_dropped => ProbeEnd::CancelledAsFailure,
-                Ending::Failure(_) => ProbeEnd::Failure,
-                Ending::Ignored | Ending::Unrun => ProbeEnd::Ignored,
-                Ending::Rejected => ProbeEnd::Rejected,
-                Ending::Dropped => ProbeEnd::Cancelled,
-            };
-            self.probes.end(end, call.admitted_at.unwrap_or(now), now);
-        }
+        let probe_end = match ending {
+            Ending::Success | Ending::ClientError(_) => ProbeEnd::Success,
+            Ending::Failure(_) if is_dropped => ProbeEnd::CancelledAsFailure,
+            Ending::Failure(_) => ProbeEnd::Failure,
+            Ending::Ignored | Ending::Unrun => ProbeEnd::Ignored,
+            Ending::Rejected => ProbeEnd::Rejected,
+            Ending::Dropped => ProbeEnd::Cancelled,
+        };
+        self.end_probe(call, probe_end, now);
         let (outcome, mut result) = match ending {
             Ending::Success => (CallOutcome::Success, Outcomes::from(Outcome::Success)),
             Ending::ClientError(status) => {
@@ -366,9 +378,21 @@ impl Gate {
         };
         if !(was_slow && call.is_probe()) {
             result.ends_slow_call = was_slow;
+            if outcome != CallOutcome::Ignored {
+                self.follow_breaks(call, &mut result, now);
+            }
             self.record(call, result, now);
         }
         outcome
+    }
+
+    /// Does nothing unless the call is a probe.
+    fn end_probe(&mut self, call: Ticket, end: ProbeEnd, now: Instant) {
+        if call.is_probe() {
+            // Siblings may wait for this probe.
+            self.effects.wakes = true;
+            self.probes.end(end, call.admitted_at.unwrap_or(now), now);
+        }
     }
 
     fn ignore(&mut self, call: Ticket, was_slow: bool, now: Instant) -> CallOutcome {

@@ -123,7 +123,8 @@ impl Gate {
             opened_at: None,
             generation: self.generation,
             cause: RejectionCause::Unanswered,
-            shedding_reason: None,
+            shedding_cause: None,
+            message: None,
         })
     }
 

@@ -226,7 +226,9 @@ impl Gate {
         }
         (self.offline.is_suspended, self.offline.suspended_at) = (true, suspension.revision);
         self.shadow_breaker.open(self.view.rules.offline, now);
-        let mut text = "only the calls of this client fail".to_owned();
+        let message = suspension.message.as_deref();
+        self.offline.suspension_message = message.map(Arc::from);
+        let mut text = message.unwrap_or("only the calls of this client fail").to_owned();
         if let Some(reason) = &suspension.reason {
             text.push_str(": ");
             text.push_str(reason);

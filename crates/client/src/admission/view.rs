@@ -19,7 +19,7 @@ use brama_core::{ClusterTime, Name};
 use brama_proto::v1;
 
 use crate::base::wire::from_proto;
-use crate::types::call_error::{Rejection, RejectionCause};
+use crate::types::call_error::{Rejection, RejectionCause, SheddingRejectionCause};
 use crate::types::error::Error;
 
 /// The reason of a rejection if the operator gave none.
@@ -74,8 +74,6 @@ pub(super) struct CachedView {
     pub(super) ramp: Option<(v1::ViewRamp, Instant)>,
     /// Why the cluster sheds calls, if it does. `ramp` then has the admitted share.
     pub(super) shedding: Option<Arc<str>>,
-    /// Whether the shedding is the limit of a quota. Its reason says "overloaded" all the same.
-    pub(super) is_throttled: bool,
     /// What to tell the callers whose calls shedding rejects.
     pub(super) shedding_rejection: Option<SheddingRejection>,
     /// The limit on running calls. If it is set, it decides instead of the share in `ramp`.
@@ -96,6 +94,7 @@ pub(super) struct SheddingRejection {
     /// The longest delay to which `spacing` may add up. Beyond it, the delay begins again at 0.
     pub(super) max_backlog: Duration,
     last_failure: Option<Arc<str>>,
+    cause: Option<SheddingRejectionCause>,
 }
 
 /// The parts of a view that follow from the policy and the mode.
@@ -239,8 +238,6 @@ impl CachedView {
             retry_at: after_ms(view.retry_after_ms, now),
             ramp: view.ramp.map(|ramp| (ramp, now)),
             limit: view.limit,
-            is_throttled: view.shedding.as_ref().is_some_and(|shedding| shedding.throttled)
-                && view.rejection.as_ref().is_none_or(|rejection| !rejection.down),
             shedding: view
                 .shedding
                 .as_ref()
@@ -251,6 +248,8 @@ impl CachedView {
                 spacing: Duration::from_millis(rejection.spacing_ms),
                 max_backlog: Duration::from_millis(rejection.max_backlog_ms),
                 last_failure: rejection.reason.as_deref().map(Arc::from),
+                cause: (SheddingRejectionCause::ALL.into_iter())
+                    .find(|cause| cause.name() == rejection.cause),
             }),
             has_mode: view.mode.is_some(),
             rules: Rules::of(view),
@@ -264,6 +263,11 @@ impl CachedView {
 
     pub(super) fn policy(&self) -> Option<&EffectivePolicy> {
         Some(&self.status.as_ref()?.circuit.policy)
+    }
+
+    /// Whether the cluster takes the dependency for down.
+    pub(super) fn is_down(&self) -> bool {
+        (self.shedding_rejection.as_ref()).is_some_and(|shedding| shedding.is_down)
     }
 
     /// How many requests for a permit may be in progress.
@@ -302,7 +306,8 @@ impl CachedView {
                 _ if self.has_mode => RejectionCause::Forced,
                 _ => RejectionCause::Open,
             },
-            shedding_reason: None,
+            shedding_cause: None,
+            message: None,
         }
     }
 
@@ -330,9 +335,10 @@ impl CachedView {
         let mut rejection = Rejection::from(ramp.reject(draw, now, self.generation)?);
         if self.shedding.is_some() {
             (rejection.cause, rejection.reason) = (RejectionCause::Shedding, self.shedding.clone());
-            rejection.shedding_reason.clone_from(&self.shedding);
+            rejection.message.clone_from(&self.shedding);
             if let Some(shedding) = &self.shedding_rejection {
-                rejection.retry_after = Some(shedding.retry_after);
+                (rejection.retry_after, rejection.shedding_cause) =
+                    (Some(shedding.retry_after), shedding.cause);
                 rejection.reason = shedding.last_failure.clone().or(rejection.reason);
             }
         }

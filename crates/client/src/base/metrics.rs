@@ -15,8 +15,17 @@ const DEGRADED: &str = "brama_client_degraded";
 const STATE: &str = "brama_client_circuit_state";
 
 pub(crate) fn add_outcomes(item: &ReportItem) {
+    // A stream counts once, at its end.
+    let streams = item
+        .details
+        .as_ref()
+        .map(|details| details.streams)
+        .unwrap_or_default();
     let counts = [
-        ("success", item.summary.successes),
+        (
+            "success",
+            item.summary.successes - streams.first_items + streams.completed,
+        ),
         ("failure", item.summary.failures),
         ("ignored", item.summary.ignored),
         ("slow", item.summary.slow),

@@ -46,6 +46,17 @@ impl<'a> Permit<'a> {
         Self { cached, key }
     }
 
+    /// The call is a stream, and an item of it has arrived. Call this for each item, and report
+    /// the outcome when the stream ends. [`Circuit::call_stream`](crate::Circuit::call_stream) does
+    /// both for a `Stream`.
+    ///
+    /// The first item is the dependency's answer: it sets the call's latency, and frees its slot in
+    /// a limit. Later items cost one comparison, unless the call tests for a recovery.
+    #[inline]
+    pub fn item(&mut self) {
+        self.cached.on_item(&mut self.key);
+    }
+
     /// The dependency works. This is wait-free and allocates nothing, unless the circuit has
     /// failures or has changed its state.
     #[inline]
@@ -134,6 +145,14 @@ impl OwnedPermit {
         }
     }
 
+    /// As [`Permit::item`].
+    #[inline]
+    pub fn item(&mut self) {
+        if let Some(key) = &mut self.key {
+            self.cached.on_item(key);
+        }
+    }
+
     /// As [`Permit::success`].
     #[inline]
     pub fn success(mut self) {
@@ -173,7 +192,7 @@ impl OwnedPermit {
         self.end(classified.into_ending(true, Failure::new));
     }
 
-    /// Stops the call's clock, for example at the head of a response whose body is a stream.
+    /// Stops the call's clock before its first [item](OwnedPermit::item), as for a long poll.
     ///
     /// The time until now is the call's latency. Afterwards the call cannot become slow, and an
     /// adaptive circuit no longer counts it as running. Its outcome counts as usual, when it is

@@ -29,7 +29,9 @@ pub(crate) fn check<T>(permit: &mut impl Admitted, ending: Ending) -> Ending {
         && let Some((cached, _)) = permit.call()
     {
         let problem = match is_stream {
-            true => "a stream and counts as a success, however that ends; read it inside the call",
+            true => {
+                "a stream and counts as a success, however that ends; read it inside the call or use `call_stream`"
+            }
             false => "a query that has not run, and is ignored; run it inside the call",
         };
         warn(cached, name, problem);

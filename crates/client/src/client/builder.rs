@@ -174,8 +174,8 @@ impl ClientBuilder {
         self
     }
 
-    /// Whether to warn once of each type of stream, lazy query or unclassified HTTP response that a
-    /// guarded call returns. The client does not see their outcomes.
+    /// Whether to warn once of each type of stream or lazy query that a guarded call returns. The
+    /// client sees the end of a stream only with [`call_stream`](crate::Circuit::call_stream).
     /// Default: `BRAMA_WARN_UNSEEN`, or true.
     pub fn warn_unseen(mut self, warns: bool) -> Self {
         self.warn_unseen = Some(warns);
@@ -211,6 +211,17 @@ impl ClientBuilder {
     /// panics are logged.
     pub fn on_connectivity(mut self, hook: impl Fn(bool) + Send + Sync + 'static) -> Self {
         self.hooks.on_connectivity = Some(Arc::new(hook));
+        self
+    }
+
+    /// Exports metrics of calls to this provider of OpenTelemetry, and adds the circuit and the
+    /// outcome of each call to the current span. The hooks of the program still run.
+    ///
+    /// As with [`ClientBuilder::on_call`], each call then reads a clock and takes a lock.
+    #[cfg(feature = "opentelemetry")]
+    pub fn opentelemetry(mut self, provider: &(impl opentelemetry::metrics::MeterProvider + ?Sized)) -> Self {
+        let telemetry = crate::session::open_telemetry::OpenTelemetry::new(&provider.meter("brama"));
+        self.hooks.telemetry = Some(Arc::new(telemetry));
         self
     }
 

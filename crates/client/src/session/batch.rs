@@ -79,6 +79,6 @@ impl Batch {
     }
 
     pub(super) fn outcomes(&self) -> u64 {
-        self.items.iter().map(|item| item.0.summary.calls()).sum()
+        self.items.iter().map(Item::outcomes).sum()
     }
 }

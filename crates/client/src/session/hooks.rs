@@ -12,15 +12,26 @@ use crate::outcome::ending::CallOutcome;
 use crate::outcome::failure::Failure;
 use crate::outcome::origin::Fingerprint;
 use crate::outcome::reason::catch;
+use crate::types::call_error::Rejection;
 
 type OnCall = dyn Fn(&CircuitName, CallOutcome, Duration) + Send + Sync;
 type DescribeFailure = dyn Fn(&CircuitName, Failure) -> Failure + Send + Sync;
+
+/// Exports calls as metrics, and marks their spans. No lock is held while its methods run.
+pub(crate) trait Telemetry: std::fmt::Debug + Send + Sync {
+    /// A copy for one call, which marks the span that is current now.
+    fn in_current_span(&self) -> Box<dyn Telemetry>;
+    fn on_end(&self, circuit: &CircuitName, outcome: CallOutcome, duration: Duration);
+    fn on_rejection(&self, circuit: &CircuitName, rejection: &Rejection);
+    fn on_connectivity(&self, is_online: bool);
+}
 
 #[derive(Clone, Default)]
 pub(crate) struct Hooks {
     pub(crate) on_call: Option<Arc<OnCall>>,
     pub(crate) on_connectivity: Option<Arc<dyn Fn(bool) + Send + Sync>>,
     pub(crate) describe_failure: Option<Arc<DescribeFailure>>,
+    pub(crate) telemetry: Option<Arc<dyn Telemetry>>,
 }
 
 // The client catches their panics.
@@ -62,11 +73,17 @@ impl Hooks {
         described
     }
 
-    /// Passes `changes` to `on_connectivity`, in order. Never ends.
+    /// Passes `changes` to the telemetry and to `on_connectivity`, in order. Never ends.
     pub(crate) async fn run(&self, mut changes: broadcast::Receiver<bool>) {
-        while let Some(hook) = self.on_connectivity.clone() {
+        loop {
             match changes.recv().await {
                 Ok(is_online) => {
+                    if let Some(telemetry) = &self.telemetry {
+                        telemetry.on_connectivity(is_online);
+                    }
+                    let Some(hook) = self.on_connectivity.clone() else {
+                        continue;
+                    };
                     let call = move || catch("on_connectivity", || hook(is_online));
                     let _ = tokio::task::spawn_blocking(call).await;
                 }

@@ -104,6 +104,16 @@ impl Item {
         self.0.metadata.validate()
     }
 
+    /// The number of outcomes, for the client's statistics.
+    pub(crate) fn outcomes(&self) -> u64 {
+        self.0.summary.calls()
+            + self
+                .0
+                .details
+                .as_ref()
+                .map_or(0, |details| details.streams.completed)
+    }
+
     /// An upper estimate of the item's bytes in a request.
     pub(crate) fn cost_bytes(&self) -> usize {
         let item = &self.0;

@@ -112,7 +112,7 @@ impl ReportQueue {
         let (reply_sender, reply) = oneshot::channel();
         let exchange = async {
             let slot = self.sender.reserve().await.map_err(|_| stopped())?;
-            add(&self.client.reports.counted, item.0.summary.calls());
+            add(&self.client.reports.counted, item.outcomes());
             slot.send(Message::Item(Box::new(item), reply_sender));
             reply.await.map_err(|_| stopped())?
         };
@@ -477,13 +477,13 @@ impl ReportTask {
             };
             let is_not_found = reply == Some(ItemReply::NotFound);
             if is_acknowledged && !is_not_found {
-                add(&counters.acknowledged, item.0.summary.calls());
+                add(&counters.acknowledged, item.outcomes());
             }
             match (origin, reply) {
                 (Origin::Caller(sender), reply) => {
                     let _ = sender.send(reply.ok_or_else(failure));
                     if is_not_found {
-                        add(&counters.not_found, item.0.summary.calls());
+                        add(&counters.not_found, item.outcomes());
                     }
                 }
                 (origin, Some(ItemReply::NotFound)) => not_found.push(item, origin),
@@ -516,7 +516,7 @@ impl ReportTask {
                 },
             ),
         };
-        add(counter, item.0.summary.calls());
+        add(counter, item.outcomes());
         let circuit = escaped(&item.0.name);
         if !matches!(error, Error::Denied { .. }) {
             tracing::warn!(%error, circuit, "the cluster did not acknowledge outcomes");

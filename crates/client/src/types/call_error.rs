@@ -1,6 +1,6 @@
 //! Why a guarded call has no result.
 
-use std::convert::Infallible;
+use std::convert::{Infallible, identity};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use brama_core::ClusterTime;
 use brama_core::circuit::StateName;
 use brama_core::command::reply::Admission;
+pub use brama_core::status::shedding::RejectionCause as SheddingRejectionCause;
 
 use crate::types::displayed;
 use crate::types::error::Error;
@@ -19,7 +20,7 @@ use crate::types::error::Error;
 #[derive(Debug, thiserror::Error)]
 pub enum CallError<E> {
     /// The circuit rejected the call. The call was not made.
-    #[error("{}", RejectionText(*state, *cause, shedding_reason.as_deref()))]
+    #[error("{}", RejectionText(*state, *cause, message.as_deref()))]
     #[non_exhaustive]
     Rejected {
         /// Open, or half-open without a free permit. Closed: after the circuit closed, the policy
@@ -35,9 +36,11 @@ pub enum CallError<E> {
         generation: u64,
         /// What has stopped the call.
         cause: RejectionCause,
-        /// The reason of a shedding, which the text of the error shows.
+        /// See [`Rejection::shedding_cause`].
+        shedding_cause: Option<SheddingRejectionCause>,
+        /// What the cluster says about a shedding or a suspension, for the text of the error.
         #[doc(hidden)]
-        shedding_reason: Option<Arc<str>>,
+        message: Option<Arc<str>>,
     },
     /// The call was made and failed with this error.
     #[error(transparent)]
@@ -92,15 +95,17 @@ impl RejectionCause {
     }
 
     /// A sentence for errors and logs.
-    pub(crate) fn explanation(self, shedding_reason: Option<&str>) -> &str {
+    pub(crate) fn explanation(self, message: Option<&str>) -> &str {
         match self {
             // Programs can rely on the first three texts.
             Self::Open => "the circuit is open",
             Self::HalfOpen => "the circuit is half_open",
             Self::Ramp => "the circuit has just closed, and allows only a part of the calls",
             Self::Forced => "an operator has forced the circuit open",
-            Self::Suspended => "the cluster has suspended this client, because its calls fail",
-            Self::Shedding => shedding_reason.unwrap_or_default(),
+            Self::Suspended => {
+                message.unwrap_or("the cluster has suspended this client, because its calls fail")
+            }
+            Self::Shedding => message.unwrap_or_default(),
             Self::Hold => "the calls of this client have failed, and the cluster has not answered yet",
             Self::Offline => "this client decides without the cluster",
             Self::Unanswered => {
@@ -111,8 +116,8 @@ impl RejectionCause {
     }
 }
 
-/// The text may go to users. So it has only the reason of shedding, which Brama writes: the other
-/// reasons can come from other programs.
+/// The text may go to users. So it has only messages that Brama writes: reasons can come from
+/// other programs.
 struct RejectionText<'a>(StateName, RejectionCause, Option<&'a str>);
 
 impl fmt::Display for RejectionText<'_> {
@@ -165,8 +170,10 @@ pub struct Rejection {
     pub generation: u64,
     /// What has stopped the call.
     pub cause: RejectionCause,
-    /// What Brama says about a shedding. Unlike `reason`, it has no text of another program.
-    pub(crate) shedding_reason: Option<Arc<str>>,
+    pub(crate) shedding_cause: Option<SheddingRejectionCause>,
+    /// What the cluster says about a shedding or a suspension. Unlike `reason`, it has no text of
+    /// another program.
+    pub(crate) message: Option<Arc<str>>,
 }
 
 impl From<Admission> for Rejection {
@@ -182,7 +189,8 @@ impl From<Admission> for Rejection {
                 StateName::HalfOpen => RejectionCause::HalfOpen,
                 StateName::Closed => RejectionCause::Ramp,
             },
-            shedding_reason: None,
+            shedding_cause: None,
+            message: None,
         }
     }
 }
@@ -196,7 +204,8 @@ impl<E> From<Rejection> for CallError<E> {
             opened_at: rejection.opened_at,
             generation: rejection.generation,
             cause: rejection.cause,
-            shedding_reason: rejection.shedding_reason,
+            shedding_cause: rejection.shedding_cause,
+            message: rejection.message,
         }
     }
 }
@@ -204,6 +213,14 @@ impl<E> From<Rejection> for CallError<E> {
 impl CallError<Infallible> {
     /// Converts this error into the error of a call that can also fail itself.
     pub fn widen<E>(self) -> CallError<E> {
+        let Ok(error) = self.not_made();
+        error
+    }
+}
+
+impl<E> CallError<E> {
+    /// This error with another type for the call's own error. `Err`: it is the call's own error.
+    fn not_made<F>(self) -> Result<CallError<F>, E> {
         match self {
             Self::Rejected {
                 state,
@@ -212,26 +229,34 @@ impl CallError<Infallible> {
                 opened_at,
                 generation,
                 cause,
-                shedding_reason,
-            } => CallError::Rejected {
+                shedding_cause,
+                message,
+            } => Ok(CallError::Rejected {
                 state,
                 reason,
                 retry_after,
                 opened_at,
                 generation,
                 cause,
-                shedding_reason,
-            },
-            Self::Inner(never) => match never {},
-            Self::Cluster(error) => CallError::Cluster(error),
+                shedding_cause,
+                message,
+            }),
+            Self::Inner(error) => Err(error),
+            Self::Cluster(error) => Ok(CallError::Cluster(error)),
         }
     }
-}
 
-impl<E> CallError<E> {
     /// Whether the circuit rejected the call.
     pub fn is_rejected(&self) -> bool {
         matches!(self, Self::Rejected { .. })
+    }
+
+    /// As [`Rejection::shedding_cause`]. `None` if the call was not rejected.
+    pub fn shedding_cause(&self) -> Option<SheddingRejectionCause> {
+        match self {
+            Self::Rejected { shedding_cause, .. } => *shedding_cause,
+            Self::Inner(_) | Self::Cluster(_) => None,
+        }
     }
 
     /// When to try again, as the HTTP header `Retry-After` has it: in whole seconds, rounded up.
@@ -258,31 +283,17 @@ impl<E> CallError<E> {
     where
         E: From<NotMade>,
     {
-        match self {
-            Self::Inner(error) => error,
-            Self::Cluster(error) => NotMade::Cluster(error).into(),
-            Self::Rejected {
-                state,
-                reason,
-                retry_after,
-                opened_at,
-                generation,
-                cause,
-                shedding_reason,
-            } => E::from(NotMade::Rejected {
-                state,
-                reason,
-                retry_after,
-                opened_at,
-                generation,
-                cause,
-                shedding_reason,
-            }),
-        }
+        self.not_made::<Infallible>().map_or_else(identity, E::from)
     }
 }
 
 impl Rejection {
+    /// Why an adaptive circuit sheds calls: an outage, an overload, a quota, or because this
+    /// service yields to others. `None` for other causes, and with nodes before 0.15.0.
+    pub fn shedding_cause(&self) -> Option<SheddingRejectionCause> {
+        self.shedding_cause
+    }
+
     /// As [`CallError::retry_after_secs`].
     pub fn retry_after_secs(&self) -> Option<u64> {
         self.retry_after.map(whole_secs)
@@ -306,7 +317,8 @@ mod tests {
             opened_at: None,
             generation: 2,
             cause: RejectionCause::Open,
-            shedding_reason: None,
+            shedding_cause: None,
+            message: None,
         }
     }
 

@@ -73,6 +73,10 @@ async fn a_new_leader_continues_the_shedding_and_its_incident() {
     .await;
     assert!(matches!(&rejected, CallError::Rejected { reason: Some(reason), .. } if &**reason == "refused"));
     assert!(rejected.to_string().ends_with(SheddingCause::Outage.reason()));
+    assert_eq!(
+        rejected.shedding_cause().map(|cause| cause.name()),
+        Some("outage")
+    );
 
     cluster.down(cluster.leader().await).await;
     let mut admitted = 0.0;

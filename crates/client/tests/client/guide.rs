@@ -12,12 +12,15 @@ const GUIDE: &str = concat!(
     include_str!("../../../../docs/service/rust.md"),
     include_str!("../../REFERENCE.md")
 );
-const PROGRAMS: [&str; 5] = [
+const PROGRAMS: [&str; 8] = [
     include_str!("../../../../tests/integrations/sdks/rust/src/databases.rs"),
     include_str!("../../examples/quickstart.rs"),
     include_str!("../../examples/reqwest.rs"),
+    include_str!("bodies.rs"),
     include_str!("guide.rs"),
     include_str!("hooks.rs"),
+    include_str!("streams.rs"),
+    include_str!("telemetry.rs"),
 ];
 
 #[test]

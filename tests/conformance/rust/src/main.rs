@@ -30,6 +30,7 @@ enum Command {
     Calls(Calls),
     FanOut(FanOut),
     Begin { name: CircuitName, call: String },
+    Item { call: String },
     End(Ending),
     ReadyIn { name: CircuitName },
     WaitReady { name: CircuitName, timeout_ms: u64 },
@@ -120,6 +121,7 @@ impl Driver {
             Command::Calls(calls) => return calls.make(self.client()?).await,
             Command::FanOut(calls) => return Ok(calls.make(self.client()?).await),
             Command::Begin { name, call } => return self.begin(name, call).await,
+            Command::Item { call } => self.calls.get_mut(&call).ok_or("there is no such call")?.item(),
             Command::End(ending) => self.end(ending)?,
             Command::ReadyIn { name } => {
                 let left = self.client()?.named(name).ready_in();
@@ -196,10 +198,18 @@ impl Driver {
                 Ok(json!({ "admitted": true }))
             }
             Err(CallError::Rejected {
-                reason, retry_after, ..
+                reason,
+                retry_after,
+                shedding_cause,
+                ..
             }) => {
                 let ms = retry_after.map(|time| time.as_secs_f64() * 1000.0);
-                Ok(json!({ "admitted": false, "reason": reason.as_deref(), "retry_after_ms": ms }))
+                Ok(json!({
+                    "admitted": false,
+                    "reason": reason.as_deref(),
+                    "retry_after_ms": ms,
+                    "shedding_cause": shedding_cause.map(|cause| cause.name()),
+                }))
             }
             Err(error) => Err(error.into()),
         }

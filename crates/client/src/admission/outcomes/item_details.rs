@@ -8,7 +8,7 @@
 use brama_core::Name;
 use brama_core::command::ReportItem;
 use brama_core::limits::MAX_LISTED_OUTCOMES;
-use brama_core::report::{Order, ReportDetails, Sample, Summary};
+use brama_core::report::{Order, ReportDetails, Sample, Streams, Summary};
 
 #[derive(PartialEq)]
 enum Failures<'a> {
@@ -60,11 +60,20 @@ pub(crate) fn joined(earlier: &ReportItem, later: &ReportItem) -> Option<Option<
         .filter_map(|item| item.details.as_ref());
     let details = ReportDetails {
         order,
+        streams: (both.clone().map(|details| details.streams)).fold(Streams::default(), joined_streams),
         client_errors: both.flat_map(|details| details.client_errors.iter()).collect(),
         classes: class.map(|class| (class.clone(), failures)).into_iter().collect(),
         ..ReportDetails::default()
     };
     Some(details.boxed())
+}
+
+pub(crate) fn joined_streams(earlier: Streams, later: Streams) -> Streams {
+    Streams {
+        first_items: earlier.first_items + later.first_items,
+        completed: earlier.completed + later.completed,
+        broken: earlier.broken + later.broken,
+    }
 }
 
 fn failures(item: &ReportItem) -> Failures<'_> {

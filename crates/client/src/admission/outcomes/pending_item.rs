@@ -3,11 +3,11 @@
 use brama_core::command::{PermitId, ReportItem};
 use brama_core::limits::{MAX_CLASSES, MAX_OUTCOMES};
 use brama_core::report::meaning::{Facts, Group, MAX_FACTS};
-use brama_core::report::{CallResults, ClientErrors, Order, ReportDetails, Summary};
+use brama_core::report::{CallResults, ClientErrors, Order, ReportDetails, Streams, Summary};
 use brama_core::{CircuitName, Metadata, Name};
 
 use super::recorded::Outcomes;
-use crate::admission::outcomes::item_details::joined_order;
+use crate::admission::outcomes::item_details::{joined_order, joined_streams};
 use crate::outcome::secrets::Reason;
 
 /// Outcomes of calls that were admitted in the same generation.
@@ -30,6 +30,7 @@ pub(in crate::admission) struct PendingItem {
     facts: Vec<Group<Facts>>,
     /// The successes in `results` that were responses with a 4xx.
     client_errors: ClientErrors,
+    streams: Streams,
     /// The failures that are client errors, and count as good calls for a rate.
     pub(in crate::admission) spared: u64,
 }
@@ -66,6 +67,7 @@ impl PendingItem {
         if outcomes.summary.slow == 0 || self.permit.is_some() {
             add(&mut self.results, &outcomes, keeps_order);
         }
+        self.streams = joined_streams(self.streams, outcomes.streams);
         self.spared += u64::from(outcomes.is_spared);
         if let Some(status) = outcomes.client_error {
             self.client_errors.add(status, outcomes.summary.successes);
@@ -103,6 +105,7 @@ impl PendingItem {
             }
         }
         self.client_errors.merge(&later.client_errors);
+        self.streams = joined_streams(self.streams, later.streams);
         self.reason = later.reason.or(self.reason.take());
         self.retry_after_ms = None;
     }
@@ -171,6 +174,11 @@ impl PendingItem {
         })
     }
 
+    /// The number of outcomes, for the client's statistics.
+    pub(in crate::admission) fn outcomes(&self) -> u64 {
+        self.calls.summary.calls() + self.streams.completed
+    }
+
     /// No outcome may be added to an item with a sample.
     pub(in crate::admission) fn has_sample(&self) -> bool {
         self.calls.sample.is_some() || self.results.sample.is_some()
@@ -187,6 +195,7 @@ impl PendingItem {
             consecutive: self.sampled,
             facts: self.facts,
             client_errors: self.client_errors,
+            streams: self.streams,
             ..ReportDetails::default()
         };
         ReportItem {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use brama_core::Name;
 use brama_core::report::meaning::Facts;
-use brama_core::report::{Outcome, Summary};
+use brama_core::report::{Outcome, Streams, Summary};
 
 use crate::outcome::secrets::{Reason, fitting_reason};
 
@@ -13,6 +13,7 @@ use crate::outcome::secrets::{Reason, fitting_reason};
 #[derive(Clone, Debug, Default)]
 pub struct Outcomes {
     pub(crate) summary: Summary,
+    pub(crate) streams: Streams,
     pub(crate) reason: Option<Reason>,
     pub(crate) class: Option<Name>,
     pub(crate) facts: Option<Box<Facts>>,

@@ -8,7 +8,7 @@
 use std::time::Instant;
 
 use brama_core::command::ReportItem;
-use brama_core::report::Summary;
+use brama_core::report::{Streams, Summary};
 use brama_proto::view::calls_per_pick;
 
 use super::rate_sample::ReportKind;
@@ -23,6 +23,7 @@ pub(in crate::admission) struct Counted {
     pub(super) successes: u64,
     pub(super) ignored: u64,
     pub(in crate::admission) rejected: u64,
+    pub(in crate::admission) streams: Streams,
     /// A serial number for the counted successes. It decides which of them are sampled.
     pub(super) number: u64,
     /// The calls since the last regular report, if the view has `every_calls`.
@@ -45,11 +46,8 @@ impl Gate {
         self.pending.append(generation, outcomes, rule, &mut self.effects);
     }
 
-    pub(super) fn append_unordered(&mut self, generation: Option<u64>, summary: Summary, now: Instant) {
-        let outcomes = Outcomes {
-            is_unsampled: self.reporting.share.is_some(),
-            ..summary.into()
-        };
+    pub(super) fn append_unordered(&mut self, generation: Option<u64>, mut outcomes: Outcomes, now: Instant) {
+        outcomes.is_unsampled = self.reporting.share.is_some();
         self.append(generation, outcomes, None, now);
     }
 
@@ -72,8 +70,13 @@ impl Gate {
             rejected: std::mem::take(&mut counted.rejected),
             ..of_successes(std::mem::take(&mut counted.successes))
         };
-        if summary != Summary::default() {
-            self.append_unordered(self.reported_generation(), summary, now);
+        let streams = std::mem::take(&mut counted.streams);
+        if summary != Summary::default() || streams.completed > 0 {
+            let outcomes = Outcomes {
+                streams,
+                ..summary.into()
+            };
+            self.append_unordered(self.reported_generation(), outcomes, now);
         }
         !self.pending.items.is_empty()
     }
@@ -142,7 +145,7 @@ impl Gate {
     /// Drops the items that wait, and counts their outcomes as lost.
     pub(crate) fn drop_items(&mut self) {
         let items = self.pending.items.drain(..);
-        self.effects.dropped += items.map(|item| item.calls.summary.calls()).sum::<u64>();
+        self.effects.dropped += items.map(|item| item.outcomes()).sum::<u64>();
     }
 }
 

@@ -127,7 +127,6 @@ fn a_stall_excuses_a_timeout_only_if_it_took_most_of_the_call() {
     }
 }
 
-/// The client stops timing a streamed response when its head arrives.
 #[test]
 fn a_call_whose_timing_has_stopped_is_slow_only_if_it_was_before() {
     for (head_after_ms, expected) in [(999, (1, 0, 0)), (1001, (0, 0, 1))] {

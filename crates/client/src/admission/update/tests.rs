@@ -77,6 +77,25 @@ fn a_suspended_client_stops_until_its_own_probe_succeeds() {
 }
 
 #[test]
+fn the_message_of_a_suspension_replaces_the_text_that_blames_this_client() {
+    let mut circuit = closed(1, 1);
+    for (revision, message) in [(2, Some("the whole service fails")), (3, None)] {
+        let mut view = view(&status(StateName::Closed, 1, revision));
+        view.message.suspension = Some(v1::Suspension {
+            revision,
+            sessions: vec![SESSION.to_be_bytes().to_vec()],
+            message: message.map(str::to_owned),
+            ..Default::default()
+        });
+        circuit.update(view, Source::Stream);
+        let error = crate::types::call_error::NotMade::from(circuit.reject());
+        let expected = message.unwrap_or("the cluster has suspended this client, because its calls fail");
+        assert!(error.to_string().ends_with(expected), "{error}");
+        assert_eq!(error.shedding_cause(), None);
+    }
+}
+
+#[test]
 fn a_new_suspension_replaces_the_running_one() {
     let mut circuit = closed(1, 1);
     // Sends a view that suspends this client for `remaining_ms`. With `None`, it has no suspension.

@@ -39,6 +39,7 @@ use crate::base::random;
 use crate::base::stalls::Tick;
 use crate::outcome::ending::{CallOutcome, Ending};
 use crate::outcome::failure::Failure;
+use crate::session::hooks::Telemetry;
 use crate::types::call_error::Rejection;
 
 /// One circuit in the cache of a client.
@@ -84,23 +85,27 @@ struct State {
     rejections: Rejections,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct StoredCall {
     call: Ticket,
     /// The last tick before the admission.
     tick: Tick,
     /// How long the runtime has stalled while the call was pending.
     runtime_stalled: Duration,
+    /// It knows the span that was current at the admission.
+    telemetry: Option<Box<dyn Telemetry>>,
 }
 
 impl State {
-    fn store(&mut self, call: StoredCall) -> CallKey {
-        CallKey::of_stored(self.calls.insert(call), call.call.shares(), call.call.is_probe())
+    fn store(&mut self, stored: StoredCall) -> CallKey {
+        let call = stored.call;
+        CallKey::of_stored(self.calls.insert(stored), call.shares(), call.is_probe())
+            .skipping_items(!call.needs_items())
     }
 
     fn take(&mut self, key: CallKey) -> StoredCall {
         match key.location() {
-            Location::Key(generation, tick) => StoredCall::new(Ticket::untimed(generation), tick),
+            Location::Key(generation, tick) => StoredCall::new(Ticket::untimed(generation), tick, None),
             // Only its permit has the key, and removes the call once, when it ends.
             Location::Stored(index) => self.calls.remove(index),
         }
@@ -108,11 +113,12 @@ impl State {
 }
 
 impl StoredCall {
-    fn new(call: Ticket, tick: Tick) -> Self {
+    fn new(call: Ticket, tick: Tick, telemetry: Option<Box<dyn Telemetry>>) -> Self {
         Self {
             call,
             tick,
             runtime_stalled: Duration::ZERO,
+            telemetry,
         }
     }
 }
@@ -217,15 +223,18 @@ impl CachedCircuit {
         &self,
         decide: impl FnOnce(&mut Gate, Instant) -> Result<Verdict, E>,
     ) -> Result<Result<CallKey, Rejection>, E> {
+        let hooks = &self.client.hooks;
+        let mut telemetry = hooks.telemetry.as_ref().map(|all| all.in_current_span());
         let verdict = self.locked(false, |state, now| {
             let verdict =
                 decide(&mut state.gate, now)?.inspect_err(|rejection| state.rejections.add(rejection));
-            Ok(verdict.map(|call| state.store(StoredCall::new(call, Tick::last()))))
+            Ok(verdict.map(|call| state.store(StoredCall::new(call, Tick::last(), telemetry.take()))))
         })?;
-        if verdict.is_err() {
-            self.client
-                .hooks
-                .on_call(&self.name, CallOutcome::Rejected, Duration::ZERO);
+        if let Err(rejection) = &verdict {
+            if let Some(telemetry) = telemetry {
+                telemetry.on_rejection(&self.name, rejection);
+            }
+            hooks.on_call(&self.name, CallOutcome::Rejected, Duration::ZERO);
         }
         Ok(verdict)
     }
@@ -266,18 +275,19 @@ impl CachedCircuit {
             }),
         };
         let needs_order = !matches!(ending, Ending::Success | Ending::Ignored | Ending::Unrun);
-        let (outcome, duration) = self.locked(needs_order, |state, now| {
+        let (outcome, duration, telemetry) = self.locked(needs_order, |state, now| {
             let stored = state.take(key);
-            let (call, stalled) = (stored.call, || self.stalled(stored));
+            let (call, stalled) = (stored.call, || self.stalled(&stored));
             let outcome = state.gate.end(call, ending, stalled, now);
             if outcome == CallOutcome::Failure {
                 state.rejections.on_failure(text, now);
             }
-            (outcome, call.age(now))
+            (outcome, call.age(now).unwrap_or_default(), stored.telemetry)
         });
-        self.client
-            .hooks
-            .on_call(&self.name, outcome, duration.unwrap_or_default());
+        if let Some(telemetry) = telemetry {
+            telemetry.on_end(&self.name, outcome, duration);
+        }
+        self.client.hooks.on_call(&self.name, outcome, duration);
         outcome
     }
 
@@ -298,16 +308,36 @@ impl CachedCircuit {
         }
     }
 
-    /// As [`Gate::stop_timing`]. The call gets another key.
-    pub(crate) fn stop_timing(&self, key: &mut CallKey) {
-        self.locked(false, |state, now| {
+    /// Changes the ticket of a running call, which gets another key.
+    #[cold]
+    fn change_call(
+        &self,
+        key: &mut CallKey,
+        change: fn(&mut Gate, Ticket, &dyn Fn() -> Stalled, Instant) -> Ticket,
+    ) {
+        self.locked(true, |state, now| {
             let stored = state.take(*key);
-            let call = state.gate.stop_timing(stored.call, || self.stalled(stored), now);
+            let call = change(&mut state.gate, stored.call, &|| self.stalled(&stored), now);
             *key = state.store(StoredCall { call, ..stored });
         });
     }
 
-    fn stalled(&self, call: StoredCall) -> Stalled {
+    /// As [`Gate::stop_timing`].
+    pub(crate) fn stop_timing(&self, key: &mut CallKey) {
+        self.change_call(key, |gate, call, stalled, now| {
+            gate.stop_timing(call, stalled, now)
+        });
+    }
+
+    /// As [`Gate::on_item`]. Most items after the first need no lock.
+    #[inline]
+    pub(crate) fn on_item(&self, key: &mut CallKey) {
+        if key.needs_items() {
+            self.change_call(key, |gate, call, stalled, now| gate.on_item(call, stalled, now));
+        }
+    }
+
+    fn stalled(&self, call: &StoredCall) -> Stalled {
         // Stalls use the real clock. A test can pause the clock of the gate.
         let now = Instant::now();
         let stalled = self.client.stalls.of_process(call.tick.instant(now), now);
@@ -426,7 +456,7 @@ impl CachedCircuit {
         // A hook needs the duration of each call, and no regular report has an evicted circuit.
         let fast_path = gate
             .fast_path()
-            .filter(|_| client.hooks.on_call.is_none() && !is_evicted);
+            .filter(|_| client.hooks.on_call.is_none() && client.hooks.telemetry.is_none() && !is_evicted);
         state.generation = fast_path.map_or(state.generation, |(generation, _)| generation);
         let fast_path =
             fast_path.and_then(|(generation, matters)| FastPath::new(generation, matters, gate.has_slots()));

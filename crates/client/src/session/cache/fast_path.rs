@@ -5,11 +5,11 @@
 //! ┌──────┬────────────┬───────────────┬─────────────────┬─────┐
 //! │      │ generation │ shares a slot │ success matters │  1  │  FastPath
 //! │ tick │ generation │ shares a slot │        0        │  1  │  CallKey of such a call
-//! │      │ index      │ shares a slot │ shares a permit │  0  │  CallKey of a stored call
+//! │ flag │ index      │ shares a slot │ shares a permit │  0  │  CallKey of a stored call
 //! └──────┴────────────┴───────────────┴─────────────────┴─────┘
 //! ```
 //! A call reads the state when it begins and again when it ends. If it has not changed, a success
-//! cannot change a decision.
+//! cannot change a decision. The flag of a stored call says that further items do not matter.
 
 use crate::admission::Inside;
 use crate::base::stalls::Tick;
@@ -17,6 +17,7 @@ use crate::base::stalls::Tick;
 const IS_FAST: u64 = 1;
 const FLAG: u64 = 2;
 const SHARES: u64 = 4;
+const SKIPS_ITEMS: u64 = 1 << 63;
 const SHIFT: u32 = 3;
 const STATE_BITS: u32 = u64::BITS - Tick::BITS;
 const STATE: u64 = (1 << STATE_BITS) - 1;
@@ -72,6 +73,17 @@ impl CallKey {
             Inside::Probe => FLAG,
         };
         Self((index as u64) << SHIFT | flags)
+    }
+
+    /// For the key of a stored call.
+    pub(super) fn skipping_items(self, skips: bool) -> Self {
+        Self(self.0 | if skips { SKIPS_ITEMS } else { 0 })
+    }
+
+    /// See [`Ticket::needs_items`](crate::admission::Ticket::needs_items).
+    #[inline]
+    pub(crate) fn needs_items(self) -> bool {
+        self.0 & (SKIPS_ITEMS | IS_FAST) != SKIPS_ITEMS
     }
 
     /// See [`Ticket::shares`](crate::admission::Ticket::shares).

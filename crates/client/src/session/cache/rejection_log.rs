@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use brama_core::CircuitName;
-use brama_core::status::shedding::SheddingCause;
 use brama_proto::convert::escaped;
 use parking_lot::Mutex;
 
@@ -46,7 +45,7 @@ enum Line {
     Rejects {
         name: CircuitName,
         cause: RejectionCause,
-        shedding_reason: Option<Arc<str>>,
+        message: Option<Arc<str>>,
         last_failure: Option<Reason>,
     },
     Admits(CircuitName),
@@ -58,7 +57,7 @@ enum Line {
 /// The rejections of one circuit, and what the log says about them.
 #[derive(Debug, Default)]
 pub(super) struct Rejections {
-    /// The cause of the last rejection, with the reason of a shedding. `None`: all calls pass.
+    /// The cause of the last rejection, with the cluster's message. `None`: all calls pass.
     cause: Option<(RejectionCause, Option<Arc<str>>)>,
     /// The text of the last failure in this process, and its time.
     last_failure: Option<(Reason, Instant)>,
@@ -72,7 +71,7 @@ pub(super) struct Rejections {
 
 impl Rejections {
     pub(super) fn add(&mut self, rejection: &Rejection) {
-        self.cause = Some((rejection.cause, rejection.shedding_reason.clone()));
+        self.cause = Some((rejection.cause, rejection.message.clone()));
     }
 
     pub(super) fn on_failure(&mut self, text: Option<Reason>, now: Instant) {
@@ -110,14 +109,10 @@ impl Rejections {
             (self.is_named, self.quiet_until) = (lines.capacity > 0, Some(now + PERIOD));
         }
         let line = match self.cause.clone() {
-            Some((cause, shedding_reason)) => Line::Rejects {
+            Some((cause, message)) => Line::Rejects {
                 name: name.clone(),
                 cause,
-                // Programs know a limit by the text of its rejections, so that stays.
-                shedding_reason: match gate.is_throttled() {
-                    true => Some(SheddingCause::Throttling.reason().into()),
-                    false => shedding_reason,
-                },
+                message,
                 last_failure: (self.last_failure.clone())
                     .and_then(|(text, at)| (now < at + MAX_FAILURE_AGE).then_some(text)),
             },
@@ -173,11 +168,11 @@ impl Line {
             Self::Rejects {
                 name,
                 cause,
-                shedding_reason,
+                message,
                 last_failure,
             } => {
                 let last_failure = last_failure.and_then(Reason::into_public);
-                let (name, why) = (escaped(&name), cause.explanation(shedding_reason.as_deref()));
+                let (name, why) = (escaped(&name), cause.explanation(message.as_deref()));
                 tracing::warn!(
                     last_failure = last_failure.as_deref(),
                     "the circuit {name} rejects calls ({}): {why}",
