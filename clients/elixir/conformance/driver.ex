@@ -53,9 +53,19 @@ defmodule Brama.ConformanceDriver do
       {:error, status} ->
         Agent.stop(owner)
 
-        {%{admitted: false, reason: status.reason_text, retry_after_ms: status.retry_after},
-         state}
+        answer = %{
+          admitted: false,
+          reason: status.reason_text,
+          retry_after_ms: status.retry_after
+        }
+
+        {Map.put(answer, :shedding_cause, status.shedding_cause), state}
     end
+  end
+
+  defp handle("item", command, state) do
+    {_owner, permit} = state.calls[command["call"]]
+    {Brama.item(permit), state}
   end
 
   defp handle("end", command, state) do

@@ -27,10 +27,10 @@ defmodule Brama do
   @doc """
   Registers a circuit in this VM, and in the cluster unless it exists there.
 
-  Takes `:metadata`, the options of `Brama.Policy`, and `:timeout`, `:drop_limit`, `:classify` and
-  `:reason` for the calls of this VM (see `call/3`). A circuit that exists in the cluster keeps its
-  state. `Brama.Policy` says when it takes these options. Waits for the cluster for
-  at most `acquire_timeout`, and succeeds without it.
+  Takes `:metadata`, the options of `Brama.Policy`, and those of `call/3` and `stream/3` for the
+  calls of this VM: `:timeout`, `:stream_timeout`, `:drop_limit`, `:classify` and `:reason`. A
+  circuit that exists in the cluster keeps its state. `Brama.Policy` says when it takes these
+  options. Waits for the cluster for at most `acquire_timeout`, and succeeds without it.
   `:already_registered` is about this VM, so each replica can match on `{:ok, _}`.
 
   An unknown option causes a warning. An invalid value of the policy is an error, and registers
@@ -70,9 +70,31 @@ defmodule Brama do
   shedding rejects them. That ends when three of them have failed, or when the fleet is stopped.
 
   Exceptions, throws and exits count as failures, and reach the caller unchanged.
+
+  If the result is a `Stream`, or a good response whose body is one, the call ends with that stream,
+  as in `stream/3`. With the option `:stream_timeout`, this function is the same as that one.
   """
   @spec call(id(), (-> term()), keyword()) :: term()
   defdelegate call(identifier, fun, opts \\ []), to: Call, as: :run
+
+  @doc """
+  Like `call/3`, for a function that returns a lazy `Enumerable`: by itself, after `:ok`, or as the
+  body of a response. The result has a `Stream` of the same items in its place.
+
+  The call ends with that stream. It fails if the stream raises, or has an item `{:error, reason}`.
+  A reader that stops early ends it as a success. If no process begins to read within 2 seconds, the
+  call has the outcome of its result, and the stream no longer counts.
+
+    * `:stream_timeout` is the longest wait for the first item, including `fun`, and for each next
+      one. The reader's own time does not count.
+    * `:timeout` limits only the wait for the first item.
+
+  With either option, `fun` and the stream run in one task, which is killed at the deadline. The
+  result is then `{:error, :timeout}`, or the stream raises a `Brama.Error` with the reason
+  `"TIMEOUT"`.
+  """
+  @spec stream(id(), (-> term()), keyword()) :: term()
+  def stream(identifier, fun, opts \\ []), do: Call.run(identifier, fun, opts, true)
 
   @doc """
   Asks for admission of a call that `release/2` ends. Registers the circuit like `call/3`.
@@ -81,7 +103,14 @@ defmodule Brama do
   `:drop_limit`.
   """
   @spec acquire(id(), keyword()) :: {:ok, Permit.t()} | {:error, Status.t()}
-  def acquire(identifier, opts \\ []), do: Call.acquire(identifier, opts, :acquire)
+  defdelegate acquire(identifier, opts \\ []), to: Call
+
+  @doc """
+  Reports an item of the stream that a permit guards, from any process. Call it for each item, and
+  `release/2` at the end. The first item sets the latency of the call, and frees its slot.
+  """
+  @spec item(Permit.t()) :: :ok
+  defdelegate item(permit), to: Call
 
   @doc "Reports the outcome of the call of a permit, from any process. Only the first one counts."
   @spec release(Permit.t(), Outcome.verdict()) :: :ok

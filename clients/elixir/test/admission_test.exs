@@ -83,6 +83,49 @@ defmodule Brama.AdmissionTest do
     assert state(id).breaker == nil
   end
 
+  test "the rejection of a suspended client has the cluster's message, if any", %{id: id} do
+    suspension = %{"revision" => 1, "sessions" => Brama.Session.Cluster.get(:sessions)}
+    disconnect()
+    message = fn -> Brama.call(id, &flunk/0, fallback: &Brama.Status.message/1) end
+    show(id, %{"suspension" => suspension})
+    assert message.() =~ "has suspended this client"
+    show(id, %{"suspension" => Map.put(suspension, "message", "the service shop fails")})
+    assert message.() =~ "rejected the call: the service shop fails"
+  end
+
+  test "a rejection has the cause of the shedding, if the client knows it", %{id: id} do
+    disconnect()
+
+    for {sent, cause} <- [{"quota", :quota}, {"newer", nil}, {nil, nil}] do
+      show(id, Map.put(@shedding, "rejection", %{"cause" => sent}))
+      assert {:error, %{cause: :shedding, shedding_cause: ^cause}} = Brama.acquire(id)
+    end
+  end
+
+  test "a stream frees its slot at its first item, and only once", %{id: id} do
+    disconnect()
+    limit = %{"running" => 1, "share" => 1, "rate" => 0}
+    show(id, %{"shedding" => %{"share" => 1}, "limit" => limit})
+    {:ok, stream} = Brama.acquire(id)
+    assert {:error, %{cause: :shedding}} = Brama.acquire(id)
+    Brama.item(stream)
+    assert %{running: 0, success_us: latency} = load(id)
+    assert latency > 0
+    assert {:ok, _next} = Brama.acquire(id)
+    Brama.release(stream, :success)
+    assert %{running: 1, success_us: ^latency} = load(id)
+  end
+
+  test "a stream reports only a timeout that limits its first item", %{id: id} do
+    disconnect()
+    show(id, %{})
+    items = fn -> Stream.map(1..2, & &1) end
+    Stream.run(Brama.call(id, items, timeout: 500_000))
+    assert %{timeout_ms: 0} = load(id)
+    Stream.run(Brama.stream(id, items, timeout: 500_000, stream_timeout: 400_000))
+    assert %{timeout_ms: 400_000} = load(id)
+  end
+
   test "offline, only 8 siblings pass beside a hanging probe, and no later call", %{id: id} do
     Brama.TestHelpers.set_state(id, :half_open)
     Brama.close(30_000)
@@ -203,6 +246,11 @@ defmodule Brama.AdmissionTest do
 
     send(circuit(id), {:view, Brama.Session.Cluster.get(:id), Map.merge(view, fields), :watch})
     state(id)
+  end
+
+  defp load(id) do
+    {[{_, item}], _} = Brama.Admission.Load.state(state(id).reports.load, [{nil, %{}}], 1)
+    item.load
   end
 
   defp circuit(id), do: Brama.ConnectionManager.whereis({nil, id})

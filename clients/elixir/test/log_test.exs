@@ -26,9 +26,8 @@ defmodule Brama.LogTest do
   end
 
   test "unfinished work causes one warning for each type" do
-    assert log_of({:ok, Stream.repeatedly(&flunk/0)}) =~ "returns a Stream"
-    assert log_of(Stream.map([1], &flunk/1)) == ""
     assert log_of(Task.async(fn -> :ok end)) =~ "returns a Task"
+    assert log_of({:ok, Task.async(fn -> :ok end)}) == ""
     assert log_of({:ok, %{body: %{__struct__: Req.Response.Async}}}) =~ "Req.Response.Async"
   end
 
@@ -41,7 +40,7 @@ defmodule Brama.LogTest do
         do: assert(log_of({:ok, result}) == "")
 
     restart_client(:standalone, warn_unseen: false)
-    assert log_of(Stream.repeatedly(&flunk/0)) == ""
+    assert log_of(Task.async(fn -> :ok end)) == ""
   end
 
   defp log_of(result),

@@ -52,6 +52,21 @@ defmodule Brama.ReadmeTest do
     assert {{:ok, :sent}, _} = Code.eval_string(example, deliver: fn -> {:ok, :sent} end)
   end
 
+  test "the example of a stream asks the second provider after a rejection" do
+    restart_client(:standalone)
+    Brama.register("first")
+    Brama.open_circuit!("first")
+
+    # The README of the last release can lack this example.
+    for example <- examples(), example =~ "Brama.stream" do
+      second = fn -> {:ok, Stream.map(["a", "b"], & &1)} end
+      Code.eval_string(example, first: &flunk/0, second: second, show: &send(self(), &1))
+      assert_received "b"
+      assert {:ok, %{last_success_time: time}} = Brama.status("second")
+      assert time != nil
+    end
+  end
+
   test "the example of a database counts only its failures" do
     restart_client(:standalone)
     example = Enum.find(examples(), &(&1 =~ "repo.transaction"))

@@ -1,9 +1,11 @@
 defmodule Brama.Error do
   @moduledoc """
-  An invalid option, or a request that the cluster has refused or not answered.
+  An invalid option, a request that the cluster has refused or not answered, or a stream that has
+  passed its time limit.
 
     * `reason` is for programs: `"UNREACHABLE"`, or a reason of the cluster such as
-      `"INVALID_ARGUMENT"` and `"PERMISSION_DENIED"`.
+      `"INVALID_ARGUMENT"` and `"PERMISSION_DENIED"`. Streams raise `"TIMEOUT"`, and
+      `"STREAM_ENDED"` if they are read after their task has ended.
     * `status` is the HTTP status, if there was a response.
     * `maybe_applied` is true if the request can have taken effect.
   """

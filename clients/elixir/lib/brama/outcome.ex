@@ -40,6 +40,9 @@ defmodule Brama.Outcome do
   # if the program itself has given it. A cancelled call that no drop limit judges has
   # `abandoned_since`, the time of its admission.
   #
+  # The success of a stream at one of its items is a `first_item`, and its good end then has the
+  # kind `:completed`. A failure after an item has `broken_after`, the milliseconds of its call.
+  #
   # `names`, `rejected_by` and `pool_timeout` come from `Brama.Outcome.Failure`, and `facts` from
   # `Brama.Outcome.Facts`. `class_facts` only repeat the class, so a report has them only together
   # with `duration_ms`.
@@ -55,6 +58,8 @@ defmodule Brama.Outcome do
                 facts: nil,
                 class_facts: nil,
                 duration_ms: nil,
+                first_item: false,
+                broken_after: nil,
                 count: 1,
                 sampled: 0,
                 was_slow: false,
@@ -63,6 +68,12 @@ defmodule Brama.Outcome do
                 pool_timeout: false
               ] ++
               [metadata: %{}, details: %{}]
+
+  # Whether the dependency has broken a stream after its first item.
+  @doc false
+  @spec broken?(t()) :: boolean()
+  def broken?(outcome),
+    do: outcome.broken_after != nil and outcome.kind == :failures and not outcome.client_error?
 
   # The reason of a failure that has no text yet, or `nil`.
   @doc false

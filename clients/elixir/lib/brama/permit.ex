@@ -14,9 +14,12 @@ defmodule Brama.Permit do
   #
   # `slot` counts the call in `Brama.Admission.Load`, and an inner call has a `slot_owner`. A call
   # is `paid` if `Brama.available?/2` has passed the shedding for it.
+  #
+  # A call that can end in another process has the `span` of its admission, and `items`: an atomic
+  # that becomes 1 when the circuit needs no further items.
   defstruct [:gate, :epoch, :monitor, :id, :expires, :slow_at, :asked_at, :started] ++
               [:slot, :slot_owner, paid: false, nested: false, sibling: false, options: %{}] ++
-              [fallback: false]
+              [:span, :items, fallback: false]
 
   @type t :: %__MODULE__{}
 
@@ -25,6 +28,25 @@ defmodule Brama.Permit do
   @doc false
   @spec admitted_at(t()) :: integer()
   def admitted_at(permit), do: :erlang.convert_time_unit(permit.started, :native, :millisecond)
+
+  # Moves the times of a call forward, so that so many milliseconds do not count as its own.
+  @doc false
+  @spec skip(t(), integer()) :: t()
+  def skip(permit, ms) do
+    started = permit.started + :erlang.convert_time_unit(ms, :millisecond, :native)
+    slow_at = permit.slow_at && permit.slow_at + ms
+    %{permit | started: started, asked_at: permit.asked_at + ms, slow_at: slow_at}
+  end
+
+  # The call as if it had begun with its last wait for an item, which has timed out.
+  @doc false
+  @spec last_wait(t()) :: t()
+  def last_wait(%{options: %{stream_timeout: limit}} = permit) when limit != nil do
+    permit = %{permit | asked_at: admitted_at(permit)}
+    skip(permit, max(Clock.now() - limit - permit.asked_at, 0))
+  end
+
+  def last_wait(permit), do: permit
 
   # Whether waits for the client and stalls of the VM have used up the time of the call:
   # "Lost time" in docs/internals/protocol.md.

@@ -46,7 +46,7 @@ defmodule Brama.Policy do
              honor_retry_after adaptive window_per_client) ++ @shares
   # What else functions take beside a policy.
   @others ~w(identifier scope metadata error_handler fallback timeout drop_limit reason classify
-             follow_deployment cleanup_interval inactive_threshold)a
+             stream_timeout follow_deployment cleanup_interval inactive_threshold)a
   @built_in %{
     adaptive: false,
     max_attempts: 5,

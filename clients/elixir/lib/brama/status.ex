@@ -21,6 +21,9 @@ defmodule Brama.Status do
           | :offline
           | :unanswered
 
+  @typedoc "Why the fleet sheds load. With `:yielding`, this service gives way to others."
+  @type shedding_cause :: :outage | :overload | :quota | :yielding
+
   @typedoc """
   Also has the options of `Brama.Policy`. While the circuit is open, `expiry` is the length of this
   opening. Times are Unix milliseconds. For a rejected call, `retry_after` is the milliseconds after
@@ -28,9 +31,10 @@ defmodule Brama.Status do
   `reason_text` is that reason as a text, or empty. While the fleet sheds load, `shedding` has the
   admitted `share`, `cause`, `reason` and `since`. While it limits the running calls, `limit` has
   `running` for a client, `total`, `rate` and `share`. Only the status of a rejected call has a
-  `cause`, which `message/1` puts into words. `Brama.status/2` and the events of `:condition_change`
-  have a `condition`. So does `:condition_updated`. A status also has the `replicated_condition` that
-  events tell, which is never `:failing`.
+  `cause`, which `message/1` puts into words, and a `shedding_cause`, which is `nil` unless the
+  cause is `:shedding`. `Brama.status/2` and the events of `:condition_change` have a `condition`.
+  So does `:condition_updated`. A status also has the `replicated_condition` that events tell,
+  which is never `:failing`.
   """
   @type t :: %{
           :identifier => Brama.id(),
@@ -68,16 +72,15 @@ defmodule Brama.Status do
   """
   @spec message(t()) :: String.t()
   def message(%{cause: cause} = status) do
-    shedding = Map.get(status, :explanation, status[:reason])
-    why = if cause not in [:open, :half_open], do: explanation(cause, shedding)
+    stated = Map.get(status, :explanation, if(cause == :shedding, do: status[:reason]))
+    why = if cause not in [:open, :half_open], do: explanation(cause, stated)
     name = Brama.Base.Text.escaped(label(status))
     "the circuit #{name} (#{cause}) rejected the call#{if why, do: ": #{why}"}"
   end
 
   @doc false
   @spec explanation(cause(), String.t() | nil) :: String.t() | nil
-  def explanation(:shedding, shedding), do: shedding
-  def explanation(cause, _shedding), do: @explanations[cause]
+  def explanation(cause, stated), do: stated || @explanations[cause]
 
   @doc false
   @spec label(t()) :: String.t()

@@ -4,7 +4,8 @@ defmodule Brama.SdkDriver do
   # the library is the `:httpc` of the pinned OTP.
   #
   # `httpc-handler` has the handler for responses. The others return `{:error, response}` for each
-  # status from 400, as a program's own module for an API does.
+  # status from 400, as a program's own module for an API does. A stream yields its events as
+  # gRPC does: `{:ok, event}`, or `{:error, event}`.
 
   @apis %{
     "httpc" => "plain",
@@ -25,7 +26,7 @@ defmodule Brama.SdkDriver do
     System.halt()
   end
 
-  defp answer(%{"op" => "libraries"}), do: %{apis: @apis, streams: []}
+  defp answer(%{"op" => "libraries"}), do: %{apis: @apis, streams: ["httpc-openai"]}
 
   defp answer(%{"op" => "register", "circuit" => circuit}) do
     {:ok, _} = Brama.register(circuit, adaptive: true)
@@ -47,6 +48,11 @@ defmodule Brama.SdkDriver do
 
   defp answer(request), do: %{error: "refused: #{inspect(request)}"}
 
+  defp call(%{"stream" => true} = request, opts) do
+    with {:ok, events} <- Brama.stream(request["circuit"], fn -> events(request) end, opts),
+         do: Enum.find(events, {:ok, nil}, &match?({:error, _}, &1))
+  end
+
   defp call(%{"library" => "httpc-handler"} = request, opts) do
     opts = [error_handler: &Brama.HTTP.error_handler/1] ++ opts
     check(Brama.call(request["circuit"], fn -> get(request) end, opts))
@@ -57,6 +63,15 @@ defmodule Brama.SdkDriver do
 
   defp get(%{"url" => url, "timeout_ms" => timeout}),
     do: :httpc.request(:get, {url, []}, [timeout: timeout, autoretry: 0, ssl: []], [])
+
+  defp events(request) do
+    with {:ok, {_, _, body}} <- check(get(request)) do
+      events =
+        for "data: {" <> json <- String.split("#{body}", "\n"), do: JSON.decode!("{" <> json)
+
+      {:ok, Stream.map(events, &{if(&1["error"], do: :error, else: :ok), &1})}
+    end
+  end
 
   defp check({:ok, {{_, status, _}, _, _} = response}) when status >= 400, do: {:error, response}
   defp check(result), do: result

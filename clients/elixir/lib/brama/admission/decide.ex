@@ -385,7 +385,7 @@ defmodule Brama.Admission.Decide do
         else:
           get_and_update_in(circuit.admission.backlog, &Backlog.spread(&1, shedding, retry_after))
 
-    reject(circuit, caller, retry_after, changes)
+    reject(circuit, caller, retry_after, Map.put(changes, :shedding_cause, shedding.cause))
   end
 
   defp reject(circuit, caller, retry_after, changes \\ %{}) do

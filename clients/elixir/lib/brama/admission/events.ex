@@ -30,6 +30,13 @@ defmodule Brama.Admission.Events do
      %{connection: status.identifier, scope: status.scope, outcome: outcome}}
   end
 
+  @doc "That event for a rejected call, with its causes."
+  @spec rejection(Status.t()) :: Telemetry.event()
+  def rejection(status) do
+    {name, measurements, metadata} = call_stop(status, :rejected, nil)
+    {name, measurements, Map.merge(metadata, Map.take(status, [:cause, :shedding_cause]))}
+  end
+
   @doc "Sends an event to the subscribers, and later to the handlers of telemetry."
   @spec announce(atom(), map(), Status.state(), map()) :: :ok
   def announce(type, status, previous, metadata \\ %{}),

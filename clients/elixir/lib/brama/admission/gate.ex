@@ -205,7 +205,8 @@ defmodule Brama.Admission.Gate do
          :atomics.compare_exchange(gate.shared, @rejecting, 0, @told_circuit) == :ok,
        do: send(gate.pid, {:rejected, gate.cause})
 
-    {:error, Map.merge(gate.status, %{retry_after: retry_after, cause: gate.cause})}
+    fields = %{retry_after: retry_after, cause: gate.cause, shedding_cause: nil}
+    {:error, Map.merge(gate.status, fields)}
   end
 
   @doc "Notes that the log knows of the rejections."

@@ -6,6 +6,7 @@ defmodule Brama.Admission.Load do
   # Callers change these atomics without a message:
   #   - `young` and `old`: the running calls of the current span and of the previous one.
   #   - `last`: the values of `@indexes`. `timed_out_ms` is the guess while no timeout is known.
+  #     `unenforced_ms` is a timeout that calls have, but that does not limit their first item.
   #
   # The `slot` of a `Brama.Permit` is `{counter, last}`. An inner call has `nil` as its counter.
 
@@ -17,7 +18,7 @@ defmodule Brama.Admission.Load do
   @type t :: %__MODULE__{}
   @type slot :: {:atomics.atomics_ref() | nil, :atomics.atomics_ref()} | nil
 
-  @indexes %{ends: 1, success_us: 2, timeout_ms: 3, timed_out_ms: 4}
+  @indexes %{ends: 1, success_us: 2, timeout_ms: 3, timed_out_ms: 4, unenforced_ms: 5}
   @range 2 ** 32 - 1
 
   @doc "Applies a new view. Returns `nil` if that neither asks for the load nor has a limit."
@@ -67,6 +68,13 @@ defmodule Brama.Admission.Load do
     %{permit | slot: slot}
   end
 
+  @doc "The call is a stream to which its `timeout` does not apply, so reports leave that out."
+  @spec withdraw_timeout(Permit.t()) :: :ok
+  def withdraw_timeout(%{slot: {_, last}, options: %{timeout: timeout}}) when timeout != nil,
+    do: put(last, :unenforced_ms, timeout)
+
+  def withdraw_timeout(_permit), do: :ok
+
   @spec own_slot?(Permit.t()) :: boolean()
   def own_slot?(permit), do: match?({running, _} when running != nil, permit.slot)
 
@@ -106,7 +114,11 @@ defmodule Brama.Admission.Load do
 
   def state(load, items, share) do
     load = advance(load)
-    timeout = with 0 <- get(load, :timeout_ms), do: get(load, :timed_out_ms)
+    stated = get(load, :timeout_ms)
+
+    timeout =
+      if stated in [0, get(load, :unenforced_ms)], do: get(load, :timed_out_ms), else: stated
+
     success = get(load, :success_us)
     wire = %{running: running(load), success_us: success, timeout_ms: timeout, share: share}
     {for({began, item} <- items, do: {began, Map.put(item, :load, wire)}), load}

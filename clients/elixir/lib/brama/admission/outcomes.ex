@@ -76,7 +76,8 @@ defmodule Brama.Admission.Outcomes do
   @spec count([map()]) :: non_neg_integer()
   def count(items) do
     kinds = [:successes, :failures, :slow, :ignored, :rejected]
-    Enum.sum(for item <- items, kind <- kinds, do: item.summary[kind] || 0)
+    completed = Enum.sum_by(items, &(&1[:streams][:completed] || 0))
+    completed + Enum.sum(for item <- items, kind <- kinds, do: item.summary[kind] || 0)
   end
 
   @doc "Takes all items in order, each with the time at which it began."
@@ -134,11 +135,23 @@ defmodule Brama.Admission.Outcomes do
     [:summary, :classes, :results, :result_classes, :consecutive, :client_errors, :details]
     |> Map.from_keys(%{})
     |> Map.merge(%{generation: generation, permit_id: id, began: Clock.stamp()})
-    |> Map.merge(%{rule: :any, slow: false, period: nil, count: 0, facts: []})
+    |> Map.merge(%{rule: :any, slow: false, period: nil, count: 0, facts: [], streams: %{}})
   end
 
   defp append(item, outcome),
-    do: %{item | count: item.count + outcome.count} |> put(outcome) |> put_facts(outcome)
+    do:
+      %{item | count: item.count + outcome.count, streams: count_stream(item.streams, outcome)}
+      |> put(outcome)
+      |> put_facts(outcome)
+
+  defp count_stream(streams, outcome) do
+    cond do
+      outcome.first_item -> increase(streams, :first_items, 1)
+      outcome.kind == :completed -> increase(streams, :completed, 1)
+      Outcome.broken?(outcome) -> increase(streams, :broken, 1)
+      true -> streams
+    end
+  end
 
   defp put_facts(item, %{kind: :failures, facts: %{} = facts, class: class} = outcome) do
     if facts_fit?(item, outcome) do
@@ -185,6 +198,8 @@ defmodule Brama.Admission.Outcomes do
     }
   end
 
+  defp put(item, %{kind: :completed}), do: item
+
   defp put(item, %{kind: kind, count: count}),
     do: %{item | summary: increase(item.summary, kind, count), slow: item.slow or kind == :slow}
 
@@ -219,6 +234,7 @@ defmodule Brama.Admission.Outcomes do
     |> Map.take([:generation, :permit_id, :summary, :classes])
     |> Map.put(:facts, if(facts != [], do: facts))
     |> Map.put(:client_errors, if(item.client_errors != %{}, do: item.client_errors))
+    |> Map.put(:streams, if(item.streams != %{}, do: item.streams))
     |> Map.put(:sample, sample.(:summary))
     |> Map.put(:results, if(item.slow || item.period[:slow], do: results))
     |> Map.put(

@@ -19,7 +19,7 @@ defmodule Brama.Admission.Probes do
   def inside?(%{running: running, gate: %{epoch: epoch}} = circuit, lineage) do
     Enum.any?(all(circuit), fn %{permit: permit} = probe ->
       calls = [probe | Map.values(Map.take(running.calls, probe.passed))]
-      inside? = Enum.any?(calls, &(&1.request.via == :call and hd(&1.request.lineage) in lineage))
+      inside? = Enum.any?(calls, &(guards?(&1) and hd(&1.request.lineage) in lineage))
       {current?, in_time?} = {permit.epoch == epoch, not Clock.passed?(permit.expires)}
 
       (inside? and (current? or in_time?)) or
@@ -33,7 +33,9 @@ defmodule Brama.Admission.Probes do
 
   @doc "Whether a probe of `Brama.call/3` runs. The gate cannot recognize the calls inside it."
   @spec guarded?(State.t()) :: boolean()
-  def guarded?(circuit), do: Enum.any?(all(circuit), &(&1.request.via == :call))
+  def guarded?(circuit), do: Enum.any?(all(circuit), &guards?/1)
+
+  defp guards?(call), do: call.request.via in [:call, :stream]
 
   @doc """
   Ends a probe whose outcome is recorded. That also ends the pause after a refused permit, because

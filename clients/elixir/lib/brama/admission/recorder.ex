@@ -11,7 +11,7 @@ defmodule Brama.Admission.Recorder do
 
   alias Brama.Outcome
   alias Brama.Admission.{ClassRules, Events, Gate, Outcomes, Reasons, ShadowBreaker}
-  alias Brama.Admission.{State, Unanswered}
+  alias Brama.Admission.{State, Streams, Unanswered}
   alias Brama.Admission.Recorder.{ConsecutiveFailures, OfflineRecorder, RateAlarm, ReportBuffer}
   alias Brama.Admission.Recorder.Sampler
   alias Brama.Base.{Clock, Telemetry}
@@ -87,7 +87,9 @@ defmodule Brama.Admission.Recorder do
   def finish(circuit, outcome, epoch, started) do
     circuit = update_in(circuit.reports.unanswered, &Unanswered.note(&1, outcome))
     %{kind: kind} = outcome = ClassRules.classify(circuit, outcome)
-    name = Map.get(%{successes: :success, failures: :failure}, kind, :ignored)
+
+    name =
+      Map.get(%{successes: :success, completed: :success, failures: :failure}, kind, :ignored)
 
     # A slow call is counted already. So is the probe of its permit.
     {events, circuit} =
@@ -123,6 +125,7 @@ defmodule Brama.Admission.Recorder do
   """
   @spec announce(State.t(), atom(), Outcome.t(), State.t()) :: {[Telemetry.event()], State.t()}
   def announce(circuit, :ignored, _outcome, _before), do: {[], circuit}
+  def announce(circuit, _type, %{first_item: true}, _before), do: {[], circuit}
 
   def announce(circuit, type, outcome, before) do
     status = %{State.status(circuit) | reason: outcome.reason}
@@ -142,11 +145,12 @@ defmodule Brama.Admission.Recorder do
 
   @doc "Counts an outcome of the given epoch for the next report and for the offline breaker."
   @spec record(State.t(), Outcome.t(), tuple()) :: State.t()
-  def record(circuit, outcome, {cluster_id, generation, local_generation}) do
+  def record(circuit, outcome, {cluster_id, generation, local_generation} = epoch) do
     # The generation of a replaced cluster means nothing, so such a call counts in the totals only.
     generation = if cluster_id in [nil, circuit.cluster_id], do: generation, else: 0
     outcome = %{outcome | generation: generation, sampled: outcome.count}
     circuit = OfflineRecorder.feed_shadow(%{circuit | active_at: Clock.now()}, outcome)
+    circuit = Streams.note(circuit, outcome, epoch)
 
     local_probe? =
       match?(%{state: :half_open, generation: ^local_generation}, circuit.breaker) and

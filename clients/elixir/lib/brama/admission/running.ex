@@ -3,11 +3,12 @@ defmodule Brama.Admission.Running do
   # The calls that a circuit's process monitors, and what the end of each call counts as.
   #
   # A probe must end even if its process is killed, and a call that hangs must count as slow. So the
-  # circuit monitors probes, calls that can become slow, and calls from `Brama.acquire/2`. For lost
-  # time, see "Stalls" in docs/internals/mechanisms.md.
+  # circuit monitors probes, calls that can become slow, calls from `Brama.acquire/2`, and streams.
+  # For lost time, see "Stalls" in docs/internals/mechanisms.md.
 
   alias Brama.{Outcome, Permit}
   alias Brama.Admission.{ClassRules, Decide, Gate, Load, Probes, Recorder, SlotOwner, State}
+  alias Brama.Admission.Streams
   alias Brama.Admission.Siblings.Cancellations
   alias Brama.Base.{Clock, Telemetry}
   alias Brama.Outcome.{Classifier, Failure}
@@ -15,16 +16,20 @@ defmodule Brama.Admission.Running do
   # `calls` and `probes` go by monitors. A probe has those of its overdue siblings in `passed`.
   # `nests_in` is the epoch in which the rejection of an inner call has failed a probe. `unrun`
   # counts the tests of the dependency in a row that have returned a query which has not run.
-  defstruct [:nests_in, calls: %{}, probes: [], unrun: 0]
+  # `longest_break` belongs to `Brama.Admission.Streams`.
+  defstruct [:nests_in, :longest_break, calls: %{}, probes: [], unrun: 0]
 
   @type t :: %__MODULE__{}
 
   @max_unrun 3
+  # The milliseconds for which a returned stream waits for its reader.
+  @reader_wait 2_000
 
   # Only a probe has `permit.expires`, the time after which another call may probe.
   @spec track(State.t(), Permit.t(), Decide.caller()) :: State.t()
   def track(circuit, permit, request) do
     call = %{permit: permit, request: request, timer: time(permit), slow: false, passed: []}
+    call = Map.merge(call, %{unread: nil, reader: nil, first_item_at: nil, counted: false})
     circuit = put_in(circuit.running.calls[permit.monitor], call)
 
     if permit.expires,
@@ -43,6 +48,59 @@ defmodule Brama.Admission.Running do
 
   def adopt(circuit, _monitor, _request), do: circuit
 
+  @doc """
+  Keeps a call whose function has returned a stream, and returns its key. Any process can read that
+  stream, or none, and nothing shows that it was dropped. So unless `read/3` follows soon, the call
+  ends with the `outcome` of its result.
+  """
+  @spec await_reader(State.t(), Decide.caller(), Outcome.t()) :: {reference() | nil, State.t()}
+  def await_reader(circuit, %{permit: %{monitor: nil}} = request, outcome) do
+    request = put_in(request.permit.monitor, make_ref())
+    circuit |> track(request.permit, request) |> await_reader(request, outcome)
+  end
+
+  def await_reader(circuit, %{permit: %{monitor: key}} = request, outcome) do
+    if call = circuit.running.calls[key] do
+      unwatch(call)
+      timer = Process.send_after(self(), {:unread, key}, @reader_wait)
+      call = %{call | timer: timer, unread: {outcome, Clock.now()}}
+      {key, put_in(circuit.running.calls[key], %{call | request: %{request | via: :unread}})}
+    else
+      {nil, circuit}
+    end
+  end
+
+  @doc "A process begins to read the stream. The wait for it does not count as time of the call."
+  @spec read(State.t(), reference(), [pid()]) :: State.t()
+  def read(circuit, key, [pid | _] = lineage) do
+    with %{unread: {_outcome, since}} = call <- circuit.running.calls[key] do
+      unwatch(call)
+      permit = Permit.skip(call.permit, Clock.now() - since)
+      reader = :erlang.monitor(:process, pid, tag: {:reader_down, key})
+      request = %{call.request | via: :stream, lineage: lineage}
+      call = %{call | permit: permit, request: request, timer: time(permit), reader: reader}
+      put_in(circuit.running.calls[key], %{call | unread: nil})
+    else
+      _ -> circuit
+    end
+  end
+
+  @doc "Ends the call of a stream, unless a process has begun to read it."
+  @spec unread(State.t(), reference()) :: State.t()
+  def unread(circuit, key) do
+    with %{unread: {outcome, since}, permit: permit} <- circuit.running.calls[key] do
+      put_in(circuit.running.calls[key].permit, Permit.skip(permit, Clock.now() - since))
+      |> end_for_caller(permit, outcome, nil)
+    else
+      _ -> circuit
+    end
+  end
+
+  defp unwatch(call) do
+    Process.demonitor(call.reader || call.permit.monitor, [:flush])
+    if call.timer, do: Process.cancel_timer(call.timer)
+  end
+
   # Sets the timer for the moment at which the call becomes slow. Each stall delays that moment.
   defp time(%{slow_at: nil}), do: nil
 
@@ -55,7 +113,8 @@ defmodule Brama.Admission.Running do
     call = circuit.running.calls[monitor]
 
     cond do
-      call == nil ->
+      # The message can have come just before its timer was cancelled.
+      not match?(%{slow: false, unread: nil, first_item_at: nil}, call) ->
         circuit
 
       Clock.passed?(Permit.slow_at(call.permit)) ->
@@ -88,8 +147,8 @@ defmodule Brama.Admission.Running do
 
       {%{permit: permit} = call, circuit} ->
         Load.finish(permit, outcome)
-        Process.demonitor(monitor, [:flush])
-        if call.timer, do: Process.cancel_timer(call.timer)
+        unwatch(call)
+        outcome = Streams.ending(circuit, call, outcome)
 
         {events, circuit} =
           update_in(circuit.running.probes, &List.delete(&1, monitor))
@@ -124,11 +183,12 @@ defmodule Brama.Admission.Running do
   defp finish(circuit, permit, outcome) do
     {circuit, outcome} = count_unrun(circuit, permit, outcome)
     paused? = Permit.paused?(permit)
-    if outcome.kind == :successes, do: Gate.note_success(circuit.gate)
+    if outcome.kind in [:successes, :completed], do: Gate.note_success(circuit.gate)
+    wait = if outcome.broken_after, do: Permit.last_wait(permit), else: permit
 
     # If another call has succeeded meanwhile, the pool is busy and the dependency works.
     excused? =
-      (outcome.class == "timeout" and Permit.delayed?(permit)) or
+      (outcome.class == "timeout" and Permit.delayed?(wait)) or
         (outcome.pool_timeout and Gate.succeeded_since?(circuit.gate, permit.started))
 
     # After a pause during the call, its outcome must not change the state.
@@ -153,10 +213,12 @@ defmodule Brama.Admission.Running do
         Gate.end_call(circuit.gate)
         abandon(circuit, permit, Failure.of_exit(reason, pid, starter))
 
-      %{permit: permit, request: %{via: :acquire}} ->
+      %{permit: permit, request: %{via: via}, first_item_at: nil}
+      when via in [:acquire, :stream] ->
         abandon(circuit, permit, :cancelled)
 
-      # The process has only asked `Brama.available?/2`, and may never have begun a call.
+      # The process has left a stream that has answered. Or it has only asked
+      # `Brama.available?/2`, and may never have begun a call.
       %{permit: permit} ->
         end_for_caller(circuit, permit, Classifier.of_verdict(:ignore), :cancelled)
     end
@@ -183,9 +245,10 @@ defmodule Brama.Admission.Running do
   defp cancelled(permit),
     do: %Outcome{kind: :ignored, abandoned_since: Permit.admitted_at(permit)}
 
-  @doc "Ends the probes of the cluster as ignored, which gives their permits back."
-  @spec cancel_probes(State.t()) :: State.t()
-  def cancel_probes(circuit) do
+  @doc "Ends unread streams, and the cluster's probes as ignored, which gives their permits back."
+  @spec close(State.t()) :: State.t()
+  def close(circuit) do
+    circuit = Enum.reduce(Map.keys(circuit.running.calls), circuit, &unread(&2, &1))
     probes = for %{permit: permit} <- Probes.all(circuit), permit.id, do: permit
     Enum.reduce(probes, circuit, &end_for_caller(&2, &1, Classifier.of_verdict(:ignore), nil))
   end

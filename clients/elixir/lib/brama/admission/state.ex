@@ -33,7 +33,7 @@ defmodule Brama.Admission.State do
     # Why the offline breaker decides: `:standalone`, `:offline`, `:suspended`, `:missing` without a
     # view, `:hold` after an overdue one, or `:unanswered` for the requests for permits.
     :local,
-    # The revision of the last suspension, so that none is obeyed twice.
+    # The last suspension as the cluster has sent it, so that none is obeyed twice.
     :suspension,
     # Until when calls wait for a registration, and until when none follows a refused one.
     :registering_until,
@@ -199,6 +199,12 @@ defmodule Brama.Admission.State do
     end
   end
 
+  @doc "The cluster's own words for the rejections of this cause, if it has sent any."
+  @spec explanation(t(), Status.cause() | nil) :: String.t() | nil
+  def explanation(circuit, :shedding), do: circuit.view.shedding[:explanation]
+  def explanation(circuit, :suspended), do: with("" <- circuit.suspension["message"], do: nil)
+  def explanation(_circuit, _cause), do: nil
+
   @doc "What the offline breaker would say now, for a call that cannot wait for a view."
   @spec admits_alone?(t()) :: boolean()
   def admits_alone?(%{view: %{admit: :missing}} = circuit) do
@@ -230,6 +236,8 @@ defmodule Brama.Admission.State do
   @spec public_status(t(), atom()) :: Status.t()
   def public_status(circuit, admit) do
     own = status(circuit)
+    stated = if circuit.local == :suspended, do: explanation(circuit, cause(circuit, admit))
+    own = if stated, do: Map.put(own, :explanation, stated), else: own
 
     known =
       Reasons.find(circuit.reasons, (LastKnownMode.in_effect(circuit) || circuit.status).reason)
@@ -497,14 +505,19 @@ defmodule Brama.Admission.State do
 
   # Opens the offline breaker if the suspension is new and names this client.
   defp suspend(circuit, suspension) do
-    if suspension && suspension["revision"] != circuit.suspension &&
-         Enum.any?(circuit.link.sessions(), &(&1 in suspension["sessions"])) do
-      %{circuit | suspension: suspension["revision"]}
-      |> Reasons.put_sent(suspension["reason"])
-      |> OfflineRecorder.open_shadow()
-      |> open_locally(:suspended, suspension["remaining_ms"] || :never)
-    else
-      circuit
+    cond do
+      !suspension or not Enum.any?(circuit.link.sessions(), &(&1 in suspension["sessions"])) ->
+        circuit
+
+      # Its message can change.
+      suspension["revision"] == circuit.suspension["revision"] ->
+        %{circuit | suspension: suspension}
+
+      true ->
+        %{circuit | suspension: suspension}
+        |> Reasons.put_sent(suspension["reason"])
+        |> OfflineRecorder.open_shadow()
+        |> open_locally(:suspended, suspension["remaining_ms"] || :never)
     end
   end
 

@@ -15,6 +15,8 @@ defmodule Brama.Admission.View do
 
   @admits %{"all" => :all, "none" => :none, "ask" => :ask}
 
+  @causes Map.new(~w(outage overload quota yielding)a, &{Atom.to_string(&1), &1})
+
   @spec parse(map()) :: t()
   def parse(wire) do
     %__MODULE__{
@@ -64,6 +66,7 @@ defmodule Brama.Admission.View do
   defp shedding(wire, rejection) do
     %{
       share: wire["share"] || 0,
+      cause: @causes[rejection["cause"]],
       explanation: wire["reason"],
       reason: rejection["reason"] || wire["reason"],
       retry_after: rejection["retry_after_ms"],

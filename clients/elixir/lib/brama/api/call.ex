@@ -4,18 +4,22 @@ defmodule Brama.API.Call do
   # rejections of an open one need only the gate. All else asks the circuit's process.
 
   alias Brama.{ConnectionManager, Decorator, Outcome, Permit, Status}
-  alias Brama.API.Deadline
-  alias Brama.Admission.{Callers, Decide, Events, Gate, Load, SlotOwner}
+  alias Brama.API.{Deadline, Producer, Steps}
+  alias Brama.Admission.{Callers, Events, Gate, Load, SlotOwner}
   alias Brama.Base.{CallOptions, Clock, Name, Stalls, Telemetry}
-  alias Brama.Outcome.{Classifier, Response, Unseen}
+  alias Brama.Outcome.{Classifier, Lazy, Response, Unseen}
   alias Brama.Session.Circuit
 
   @spec run(Brama.id(), (-> term()), keyword()) :: term()
-  def run(identifier, fun, opts) do
+  def run(identifier, fun, opts), do: run(identifier, fun, opts, opts[:stream_timeout] != nil)
+
+  @doc "`stream?` says that the program has declared the call to be a stream."
+  @spec run(Brama.id(), (-> term()), keyword(), boolean()) :: term()
+  def run(identifier, fun, opts, stream?) do
     asked = System.monotonic_time()
 
-    case acquire(identifier, opts, :call, asked) do
-      {:ok, permit} -> guard(permit, fun, opts[:error_handler])
+    case acquire(identifier, opts, if(stream?, do: :stream, else: :call), asked) do
+      {:ok, permit} -> guard(permit, fun, opts[:error_handler], stream?)
       {:error, status} -> fall_back(opts[:fallback], status, {identifier, opts, asked})
     end
   end
@@ -44,18 +48,20 @@ defmodule Brama.API.Call do
     end
   end
 
-  defp guard(permit, fun, own_handler) do
+  defp guard(%{options: options} = permit, fun, own_handler, stream?) do
     error_handler = own_handler || (&Decorator.default_error_handler/1)
     outer = Callers.enter(permit)
     Gate.begin_call(permit.gate)
 
     try do
-      case Deadline.run(fun, permit.options[:timeout]) do
-        {:ok, result} ->
-          {result, of_result(result, error_handler, permit)}
+      ending =
+        if stream?,
+          do: Producer.run(fun, options[:timeout], options[:stream_timeout]),
+          else: Deadline.run(fun, options[:timeout])
 
-        :timeout ->
-          {{:error, :timeout}, Classifier.of_verdict({:failure, :timeout, class: :timeout})}
+      case ending do
+        {:ok, result} -> {result, of_result(result, error_handler, permit)}
+        :timeout -> {{:error, :timeout}, timed_out()}
       end
     catch
       kind, cause ->
@@ -65,10 +71,72 @@ defmodule Brama.API.Call do
     else
       {result, outcome} ->
         leave(permit, outer)
-        finish(permit, outcome)
-        Unseen.check(result, permit.gate.status)
-        result
+        part = Lazy.part(result)
+
+        if Lazy.stream?(part, stream?) and undecided?(result, outcome, error_handler) do
+          if not stream?, do: Load.withdraw_timeout(permit)
+          follow(permit, result, outcome)
+        else
+          finish(permit, outcome)
+          if not stream?, do: Unseen.check(part, permit.gate.status)
+          result
+        end
     end
+  end
+
+  defp timed_out, do: Classifier.of_verdict({:failure, :timeout, class: :timeout})
+
+  # An error response is judged by its headers. The built-in handlers do not know a bare stream.
+  defp undecided?(result, outcome, handler) do
+    match?(%{kind: :successes, client_error_status: nil}, outcome) or
+      (built_in?(handler) and handler.(result) == :ignore)
+  end
+
+  # Lets the call go on until the stream in its result ends.
+  defp follow(permit, result, outcome) do
+    if key = Circuit.call(permit.gate.pid, {:await_reader, request(permit, :call), outcome}, nil) do
+      permit = detach(%{permit | monitor: key})
+      success = if outcome.kind == :successes, do: outcome, else: Classifier.of_verdict(:success)
+      steps = Steps.first(Lazy.part(result))
+      Lazy.replace(result, Steps.stream(steps, &on_stream(&1, permit, success)))
+    else
+      tap(result, fn _ -> finish(permit, outcome) end)
+    end
+  end
+
+  # The circuit counts only the first end of a call, so nothing counts after an error event.
+  defp on_stream(:begin, permit, _success),
+    do: Circuit.call(permit.gate.pid, {:read, permit.monitor, Callers.lineage()}, :ok)
+
+  defp on_stream({:item, {:error, _} = event}, permit, _success),
+    do: release(permit, Decorator.default_error_handler(event))
+
+  defp on_stream({:item, _item}, permit, _success), do: tell_item(permit)
+  defp on_stream(:end, permit, success), do: finish(permit, success)
+
+  defp on_stream({:raised, _, %Brama.Error{reason: "TIMEOUT"}, _}, permit, _success),
+    do: finish(permit, timed_out())
+
+  defp on_stream({:raised, _, %Brama.Error{reason: "STREAM_ENDED"}, _}, permit, _success),
+    do: release(permit, :ignore)
+
+  defp on_stream({:raised, kind, cause, stacktrace}, permit, _success),
+    do: finish(permit, Classifier.of_raise(kind, cause, stacktrace, permit.options))
+
+  # Prepares a call that can get items, and can end in another process.
+  defp detach(permit), do: %{permit | items: :atomics.new(1, []), span: Telemetry.span()}
+
+  @spec item(Permit.t()) :: :ok
+  def item(permit) do
+    Load.withdraw_timeout(permit)
+    tell_item(permit)
+  end
+
+  defp tell_item(%{gate: gate, items: items} = permit) do
+    if :atomics.get(items, 1) == 1 or
+         Circuit.call(gate.pid, {:item, permit.monitor, gate.down}, false),
+       do: :ok,
+       else: :atomics.put(items, 1, 1)
   end
 
   defp leave(permit, outer) do
@@ -112,9 +180,11 @@ defmodule Brama.API.Call do
   defp error?(result),
     do: result in [:error, :timeout, :ignore, :full, :blown] or is_exception(result)
 
-  @spec acquire(Brama.id(), keyword(), Decide.via()) :: {:ok, Permit.t()} | {:error, Status.t()}
-  def acquire(identifier, opts, via),
-    do: acquire(identifier, opts, via, System.monotonic_time())
+  @spec acquire(Brama.id(), keyword()) :: {:ok, Permit.t()} | {:error, Status.t()}
+  def acquire(identifier, opts) do
+    with {:ok, permit} <- acquire(identifier, opts, :acquire, System.monotonic_time()),
+         do: {:ok, detach(permit)}
+  end
 
   defp acquire(identifier, opts, via, asked) do
     name = Name.new(identifier, opts)
@@ -200,7 +270,7 @@ defmodule Brama.API.Call do
         outcome.metadata == %{} and outcome.client_error_status == nil and
         not Clock.passed?(permit.slow_at)
 
-    Telemetry.execute(
+    events =
       cond do
         plain? and outcome.kind == :successes and Gate.count_success(gate) ->
           status = %{gate.status | failure_count: 0, last_success_time: Gate.last_success(gate)}
@@ -215,7 +285,8 @@ defmodule Brama.API.Call do
         true ->
           tell_circuit(gate, %{permit | gate: nil}, Load.timed(outcome, permit))
       end
-    )
+
+    Telemetry.execute(events, permit.span)
   end
 
   defp tell_circuit(gate, permit, outcome) do
@@ -271,6 +342,12 @@ defmodule Brama.API.Call do
     }
   end
 
+  # For a stream, `timeout` stands for the limit of its first item. Any number is less than `nil`.
+  defp admit(%{options: options} = permit, held, :stream) do
+    first = min(options[:timeout], options[:stream_timeout])
+    admit(%{permit | options: Map.put(options, :timeout, first)}, held, :call)
+  end
+
   # A process that has a probe and asks again keeps it.
   defp admit(%{gate: gate} = permit, %Permit{expires: expires} = probe, via)
        when expires != nil do
@@ -292,7 +369,7 @@ defmodule Brama.API.Call do
 
   defp admit(%{gate: gate} = permit, _held, via) do
     with {:error, status} <- decide(gate, permit, via) do
-      Telemetry.execute([Events.call_stop(status, :rejected, nil)])
+      Telemetry.execute([Events.rejection(status)])
       {:error, status}
     end
   end

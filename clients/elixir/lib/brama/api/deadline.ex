@@ -38,7 +38,9 @@ defmodule Brama.API.Deadline do
     {ending, Enum.reject(changed, &bound?(elem(&1, 1))), Map.keys(entries) -- Map.keys(now)}
   end
 
-  defp capture(fun) do
+  @doc "The result of `fun`, or the arguments for `:erlang.raise/3`."
+  @spec capture((-> term())) :: {:ok, term()} | {atom(), term(), Exception.stacktrace()}
+  def capture(fun) do
     {:ok, fun.()}
   catch
     kind, cause -> {kind, cause, __STACKTRACE__}
@@ -54,7 +56,10 @@ defmodule Brama.API.Deadline do
     Task.shutdown(task, :brutal_kill)
   end
 
-  defp dictionary, do: Map.reject(Map.new(Process.get()), &private?(elem(&1, 0)))
+  @doc "The entries of the process dictionary that a task can share."
+  @spec dictionary() :: map()
+  def dictionary, do: Map.reject(Map.new(Process.get()), &private?(elem(&1, 0)))
+
   defp private?(key), do: key in @private or match?({Brama.API.Call, _name}, key)
 
   # A connection or a table of the task ends with it.

@@ -5,9 +5,9 @@ defmodule Brama.Base.CallOptions do
 
   alias Brama.Error
 
-  @type t :: %{optional(:timeout | :drop_limit | :reason | :classify) => term()}
+  @type t :: %{optional(:timeout | :stream_timeout | :drop_limit | :reason | :classify) => term()}
 
-  @durations [:timeout, :drop_limit]
+  @durations [:timeout, :stream_timeout, :drop_limit]
   @functions [:reason, :classify]
   # The longest time that `receive` can wait.
   @max_duration 4_294_967_295

@@ -1,6 +1,6 @@
 defmodule Brama.Base.Telemetry do
   @moduledoc false
-  # Calls `:telemetry`, if the application has it.
+  # Calls `:telemetry`, if the application has it, and the tracer that `trace/2` has set.
   #
   # Handlers are the program's code, and can block or call `Brama`. So they run in the caller that
   # an event is about, or else in this process, for which nothing waits.
@@ -21,8 +21,25 @@ defmodule Brama.Base.Telemetry do
   @spec find() :: :ok
   def find do
     _ = Application.ensure_all_started(:telemetry)
-    :persistent_term.put(__MODULE__, if(Code.ensure_loaded?(:telemetry), do: :telemetry))
+    {_, tracer} = :persistent_term.get(__MODULE__, {nil, nil})
+
+    :persistent_term.put(
+      __MODULE__,
+      {if(Code.ensure_loaded?(:telemetry), do: :telemetry), tracer}
+    )
   end
+
+  @doc "From now on, `record` also gets each event, together with its span."
+  @spec trace((-> term()), (event(), term() -> term())) :: :ok
+  def trace(current_span, record) do
+    {telemetry, _} = :persistent_term.get(__MODULE__, {nil, nil})
+    :persistent_term.put(__MODULE__, {telemetry, {current_span, record}})
+  end
+
+  @doc "The current span of this process, or `nil` without a tracer."
+  @spec span() :: term()
+  def span,
+    do: with({current_span, _} <- elem(:persistent_term.get(__MODULE__), 1), do: current_span.())
 
   @spec start_link(term()) :: GenServer.on_start()
   def start_link(_), do: GenServer.start_link(__MODULE__, nil, name: @name)
@@ -32,10 +49,13 @@ defmodule Brama.Base.Telemetry do
     do:
       {[:brama, :cluster, :connectivity], %{system_time: System.system_time()}, %{online: online}}
 
-  @doc "Runs the handlers in the calling process."
-  @spec execute([event()]) :: :ok
-  def execute(events) do
-    if telemetry = :persistent_term.get(__MODULE__) do
+  @doc "Runs the handlers in the calling process. By default, the events are of its current span."
+  @spec execute([event()], term()) :: :ok
+  def execute(events, span \\ nil) do
+    {telemetry, tracer} = :persistent_term.get(__MODULE__)
+    with {_, record} <- tracer, do: Enum.each(events, &record.(&1, span || span()))
+
+    if telemetry do
       for {name, measurements, metadata} <- events,
           do: telemetry.execute(name, measurements, metadata)
     end
@@ -46,7 +66,7 @@ defmodule Brama.Base.Telemetry do
   @doc "Runs the handlers later, in the order of the events."
   @spec defer([event()]) :: :ok
   def defer(events) do
-    if events != [] && :persistent_term.get(__MODULE__),
+    if events != [] and :persistent_term.get(__MODULE__) != {nil, nil},
       do: Mailbox.push(mailbox(), {__MODULE__, events}, "a telemetry handler")
 
     :ok

@@ -9,7 +9,8 @@ defmodule Brama.Session.Circuit do
 
   alias Brama.{Outcome, Status}
   alias Brama.Admission.{Backup, Decide, Events, Gate, LastKnownMode, OfflineBreaker, Permits}
-  alias Brama.Admission.{Reasons, Recorder, Registration, Running, Siblings, State, WorkQueue}
+  alias Brama.Admission.{Reasons, Recorder, Registration, Running, Siblings, State, Streams}
+  alias Brama.Admission.WorkQueue
   alias Brama.Admission.Gate.Publisher
   alias Brama.Admission.Readiness.Waiters
   alias Brama.Admission.Recorder.{ConsecutiveFailures, Repeats, ReportBuffer}
@@ -120,6 +121,19 @@ defmodule Brama.Session.Circuit do
     end
   end
 
+  defp request({:await_reader, request, outcome}, _, circuit) do
+    {key, circuit} = Running.await_reader(circuit, request, outcome)
+    {:reply, key, circuit}
+  end
+
+  defp request({:read, key, lineage}, _, circuit),
+    do: {:reply, :ok, Running.read(circuit, key, lineage)}
+
+  defp request({:item, key, down?}, _, circuit) do
+    {more?, circuit} = Streams.item(circuit, key, down?)
+    {:reply, more?, circuit}
+  end
+
   defp request({:fallback_failed, request, rejected_at}, _, circuit),
     do: {:reply, :ok, Siblings.note_rejection(circuit, request, rejected_at)}
 
@@ -196,7 +210,7 @@ defmodule Brama.Session.Circuit do
       request(
         {:await, :exit, until},
         from,
-        circuit |> Running.cancel_probes() |> Permits.give_back() |> Waiters.wake(:closed)
+        circuit |> Running.close() |> Permits.give_back() |> Waiters.wake(:closed)
       )
 
   defp request({:await, condition, until}, from, circuit) do
@@ -225,6 +239,7 @@ defmodule Brama.Session.Circuit do
   defp info({:notes, register, notes}, circuit), do: Registration.answer(circuit, register, notes)
   defp info({:permit, result}, circuit), do: Permits.answer(circuit, result)
   defp info({:slow, monitor}, circuit), do: Running.slow(circuit, monitor)
+  defp info({:unread, key}, circuit), do: Running.unread(circuit, key)
   defp info({:waited, key}, circuit), do: Decide.waited(circuit, key)
 
   defp info({:abandoned, permit, cause}, circuit) do
@@ -241,8 +256,11 @@ defmodule Brama.Session.Circuit do
   defp info({:DOWN, monitor, :process, _, reason}, circuit),
     do: Running.down(circuit, monitor, reason)
 
+  defp info({{:reader_down, key}, _, _, _, reason}, circuit),
+    do: Running.down(circuit, key, reason)
+
   defp info({:rejected, cause}, %{status: status} = circuit) do
-    why = Status.explanation(cause, circuit.view.shedding[:explanation])
+    why = Status.explanation(cause, State.explanation(circuit, cause))
     text = Reasons.recent_text(circuit.reasons)
     failure = if text, do: ". The last failure in this VM: #{text}"
     RejectionLog.rejects(Status.label(status), "(#{cause})#{if why, do: ": #{why}"}#{failure}")

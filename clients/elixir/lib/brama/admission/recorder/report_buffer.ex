@@ -114,8 +114,9 @@ defmodule Brama.Admission.Recorder.ReportBuffer do
   defp running(circuit), do: Gate.running(circuit.gate) + map_size(circuit.running.calls)
 
   defp take_unanswered(%{running: %{calls: calls}} = circuit) do
-    acquired = Enum.count(calls, fn {_monitor, call} -> call.request.via == :acquire end)
-    Unanswered.take(circuit.reports.unanswered, Gate.running(circuit.gate) + acquired)
+    waits? = &(&1.request.via in [:acquire, :stream] and &1.first_item_at == nil)
+    others = Enum.count(Map.values(calls), waits?)
+    Unanswered.take(circuit.reports.unanswered, Gate.running(circuit.gate) + others)
   end
 
   @doc "Drops the outcomes that wait, and counts them."
