@@ -29,6 +29,7 @@
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
     <maven.compiler.release>25</maven.compiler.release>
     <junit.version>6.1.3</junit.version>
+    <opentelemetry.version>1.69.1</opentelemetry.version>
     <!-- The adapter and the starter compile against these. `integration` also tests older ones. -->
     <resilience4j.version>2.4.0</resilience4j.version>
     <spring-boot.version>4.2.1</spring-boot.version>

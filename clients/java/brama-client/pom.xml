@@ -37,11 +37,17 @@
       <version>2.0.20</version>
       <scope>test</scope>
     </dependency>
-    <!-- For the recipe in the README. -->
+    <!-- Only BramaTelemetry needs OpenTelemetry. -->
     <dependency>
       <groupId>io.opentelemetry</groupId>
       <artifactId>opentelemetry-api</artifactId>
-      <version>1.69.1</version>
+      <version>${opentelemetry.version}</version>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>io.opentelemetry</groupId>
+      <artifactId>opentelemetry-sdk-testing</artifactId>
+      <version>${opentelemetry.version}</version>
       <scope>test</scope>
     </dependency>
   </dependencies>

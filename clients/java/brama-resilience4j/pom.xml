@@ -28,6 +28,12 @@
       <version>${reactor.version}</version>
       <scope>provided</scope>
     </dependency>
+    <dependency>
+      <groupId>io.github.resilience4j</groupId>
+      <artifactId>resilience4j-reactor</artifactId>
+      <version>${resilience4j.version}</version>
+      <scope>provided</scope>
+    </dependency>
     <!-- The compiler reads these annotations in Resilience4j and Reactor. -->
     <dependency>
       <groupId>com.google.code.findbugs</groupId>

@@ -91,7 +91,7 @@ final class ResultChecks {
         jakarta.ws.rs.core.Response.status(status).header(header, "7").build());
   }
 
-  private static void expect(Object expected, Object found, Object subject) {
+  static void expect(Object expected, Object found, Object subject) {
     if (!Objects.equals(expected, found)) {
       throw new AssertionError("expected " + expected + ", but found " + found + ": " + subject);
     }

@@ -20,6 +20,13 @@ public non-sealed interface Call extends Admission, AutoCloseable {
    */
   <T extends @Nullable Object, E extends Throwable> T inside(Circuit.Work<T, E> work) throws E;
 
+  /**
+   * Notes that the call is a stream, and has delivered an item. Call this for each item. The first
+   * one is the dependency's answer: it sets the latency, and frees the call's slot under a limit.
+   * The call must still be ended, and a later failure counts.
+   */
+  default void item() {}
+
   /** Ends the call as a success. */
   Outcome succeed();
 

@@ -3,7 +3,7 @@ package brama.client;
 import brama.client.internal.base.Clock;
 import org.jspecify.annotations.Nullable;
 
-/** A call has passed the timeout of its circuit. */
+/** A call has passed the {@code timeout} or the {@code streamTimeout} of its circuit. */
 public final class CallTimeoutException extends RuntimeException {
   private static final long serialVersionUID = 1;
 

@@ -4,9 +4,15 @@ import static java.util.Objects.requireNonNullElse;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
 import java.time.Duration;
+import java.util.Iterator;
+import java.util.Spliterator;
+import java.util.Spliterators;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.function.BiConsumer;
+import java.util.function.Function;
+import java.util.stream.Stream;
+import java.util.stream.StreamSupport;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -38,7 +44,8 @@ public interface Circuit {
 
   /**
    * Runs {@code work} on this thread if the circuit admits it, and counts its outcome. A {@link
-   * CompletionStage} as the result counts when it completes.
+   * CompletionStage} as the result counts when it completes, and a response of the JDK's {@code
+   * HttpClient} with a streamed body counts when that body ends.
    *
    * @throws RejectedException if the call was not made
    * @throws CallTimeoutException if the work has failed after its timeout has interrupted it
@@ -62,8 +69,43 @@ public interface Circuit {
   <T extends @Nullable Object> CompletableFuture<T> callAsync(
       Work<? extends CompletionStage<T>, ?> work);
 
+  /**
+   * Opens a stream if the circuit admits it, and waits for its first item. So a program can fail
+   * over after any exception of this method. The call ends with the returned stream. Closing that
+   * also closes the result of {@code open}, if it is {@link AutoCloseable}.
+   *
+   * @param items gets the items from the result of {@code open}, such as an SDK's response
+   * @throws RejectedException if the call was not made
+   * @throws CallTimeoutException if the first item is late. For a later item, the stream throws it
+   */
+  default <R, T extends @Nullable Object, E extends Throwable> Stream<T> stream(
+      Work<R, E> open, Function<? super R, Stream<T>> items) throws E {
+    return items.apply(call(open));
+  }
+
+  /** Is {@link #stream(Work, Function)} for work that returns the stream itself. */
+  default <T extends @Nullable Object, E extends Throwable> Stream<T> stream(
+      Work<Stream<T>, E> open) throws E {
+    return stream(open, items -> items);
+  }
+
+  /** Is {@link #stream(Work, Function)} for an iterator, such as a server stream of gRPC. */
+  default <T extends @Nullable Object, E extends Throwable> Stream<T> iterate(
+      Work<? extends Iterator<T>, E> open) throws E {
+    return stream(
+        open,
+        items ->
+            StreamSupport.stream(
+                Spliterators.spliteratorUnknownSize(items, Spliterator.ORDERED), false));
+  }
+
   /** Returns a handle of this circuit whose calls have another {@link CircuitBuilder#timeout}. */
   Circuit withTimeout(Duration timeout);
+
+  /** Returns a handle of this circuit with another {@link CircuitBuilder#streamTimeout}. */
+  default Circuit withStreamTimeout(Duration timeout) {
+    return this;
+  }
 
   /**
    * Asks for a call that the program ends itself. It can wait.

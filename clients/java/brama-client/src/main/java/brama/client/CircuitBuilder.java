@@ -20,6 +20,7 @@ public final class CircuitBuilder extends FailureOptions<CircuitBuilder> {
   private @Nullable Boolean followDeployment;
   private Map<String, String> metadata = Map.of();
   private @Nullable Duration timeout;
+  private @Nullable Duration streamTimeout;
   private @Nullable Predicate<Throwable> ignore;
   private @Nullable Predicate<Throwable> accept;
   private @Nullable Function<Object, @Nullable Failure> judgeResult;
@@ -61,10 +62,21 @@ public final class CircuitBuilder extends FailureOptions<CircuitBuilder> {
   /**
    * Sets a deadline for {@code call} and {@code callAsync}, from the admission on. Then the call
    * counts as a timeout, and its thread is interrupted or its future cancelled. It also shortens
-   * the waits of all admissions. Off by default.
+   * the waits of all admissions. A {@code stream} has this deadline only for its first item. Off by
+   * default.
    */
   public CircuitBuilder timeout(Duration timeout) {
     this.timeout = Checks.positive("timeout", timeout);
+    return this;
+  }
+
+  /**
+   * Sets the longest wait for the first or the next item of a {@link Circuit#stream stream} or an
+   * HTTP body. The reader then gets a {@link CallTimeoutException}. The time that the reader spends
+   * between items does not count. Off by default.
+   */
+  public CircuitBuilder streamTimeout(Duration timeout) {
+    streamTimeout = Checks.positive("streamTimeout", timeout);
     return this;
   }
 
@@ -98,7 +110,8 @@ public final class CircuitBuilder extends FailureOptions<CircuitBuilder> {
     var declaration =
         new Registration.Declaration(
             policy == null ? null : policy.json(), followDeployment, metadata);
-    return factory.apply(new CircuitOptions(name, declaration, rules(), timeout));
+    Circuit circuit = factory.apply(new CircuitOptions(name, declaration, rules(), timeout));
+    return streamTimeout == null ? circuit : circuit.withStreamTimeout(streamTimeout);
   }
 
   Classifier.Rules rules() {

@@ -30,7 +30,7 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
     void onCall(CircuitName circuit, Outcome outcome, Duration duration);
   }
 
-  private final ClientOptions options = new ClientOptions();
+  final ClientOptions options = new ClientOptions();
 
   ClientBuilder() {}
 

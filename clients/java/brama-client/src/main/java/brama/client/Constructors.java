@@ -20,8 +20,10 @@ final class Constructors implements Exceptions, Client.Builders {
   }
 
   @Override
-  public RejectedException rejected(Rejection rejection, String cause, String explanation) {
-    return new RejectedException(rejection, RejectionCause.valueOf(cause), explanation);
+  public RejectedException rejected(
+      Rejection rejection, String cause, String explanation, @Nullable String sheddingCause) {
+    return new RejectedException(
+        rejection, RejectionCause.valueOf(cause), explanation, sheddingCause);
   }
 
   @Override

@@ -17,17 +17,23 @@ public final class RejectedException extends RuntimeException {
   private final @Nullable RejectionCause rejectionCause;
   private final @Nullable String explanation;
 
+  private final @Nullable String sheddingCause;
+
   /** The message leaves the reason out, since that can come from another program. */
   public RejectedException(Rejection rejection) {
-    this(rejection, null, null);
+    this(rejection, null, null, null);
   }
 
   /** The cause is no component of the record, because that would break programs' patterns. */
   RejectedException(
-      Rejection rejection, @Nullable RejectionCause rejectionCause, @Nullable String explanation) {
+      Rejection rejection,
+      @Nullable RejectionCause rejectionCause,
+      @Nullable String explanation,
+      @Nullable String sheddingCause) {
     super(null, null, true, false);
     this.rejectionCause = rejectionCause;
     this.explanation = explanation;
+    this.sheddingCause = sheddingCause;
     circuit = rejection.circuit();
     state = rejection.state();
     reason = rejection.reason();
@@ -46,6 +52,14 @@ public final class RejectedException extends RuntimeException {
    */
   public String rejectionCause() {
     return Json.nameOf(rejectionCause == null ? state : rejectionCause);
+  }
+
+  /**
+   * Returns why the cluster sheds calls: {@code outage}, {@code overload}, {@code quota} or {@code
+   * yielding}. It is null for any other rejection, and if the nodes are older than 0.15.0.
+   */
+  public @Nullable String sheddingCause() {
+    return sheddingCause;
   }
 
   @Override

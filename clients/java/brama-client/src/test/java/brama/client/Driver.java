@@ -13,6 +13,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
@@ -78,6 +79,7 @@ public final class Driver {
       case "calls" -> answer = makeCalls(command);
       case "fan_out" -> answer = fanOut(command);
       case "begin" -> answer = begin(command);
+      case "item" -> calls.get(command.text("call")).item();
       case "end" -> end(command);
       case "ready_in" -> answer.put("ready_in_ms", circuit(command).build().readyIn().toMillis());
       case "wait_ready" -> answer.put("ready", waitReady(command));
@@ -229,17 +231,24 @@ public final class Driver {
   }
 
   private Json begin(Json command) {
-    Admission admission = circuit(command).build().admit();
-    Json answer = Json.of("admitted", admission instanceof Call);
-    if (admission instanceof Rejection rejection) {
+    Circuit circuit = circuit(command).build();
+    Json answer = Json.of("admitted", true);
+    try {
+      // Each call has a thread of its own, or a rejection would count as one inside an open probe.
+      var call = CompletableFuture.supplyAsync(circuit::acquire, task -> new Thread(task).start());
+      calls.put(command.text("call"), call.join());
+    } catch (CompletionException error) {
+      if (!(error.getCause() instanceof RejectedException rejected)) {
+        throw error;
+      }
+      Rejection rejection = rejected.rejection();
+      answer.put("admitted", false).map().put("shedding_cause", rejected.sheddingCause());
       answer.map().put("reason", rejection.reason());
       answer
           .map()
           .put(
               "retry_after_ms",
               rejection.retryAfter() == null ? null : rejection.retryAfter().toMillis());
-    } else {
-      calls.put(command.text("call"), (Call) admission);
     }
     return answer;
   }

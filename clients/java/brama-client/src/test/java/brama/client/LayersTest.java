@@ -199,6 +199,15 @@ final class LayersTest {
   }
 
   @Test
+  void onlyAProgramThatAsksForOpenTelemetryLoadsIt() {
+    noClasses()
+        .that(not(anyOf(BramaTelemetry.class)))
+        .should()
+        .dependOnClassesThat(resideInAPackage("io.opentelemetry..").or(anyOf(BramaTelemetry.class)))
+        .check(CLIENT);
+  }
+
+  @Test
   void noPublicMemberShowsAnInternalType() {
     var internal = resideInAPackage("brama.client.internal..");
     List<String> leaks =

@@ -201,7 +201,7 @@ final class RejectionsTest {
     for (RejectionKind kind : RejectionKind.values()) {
       var bytes = new ByteArrayOutputStream();
       try (var out = new ObjectOutputStream(bytes)) {
-        out.writeObject(new Constructors().rejected(rejection, kind.name(), "why"));
+        out.writeObject(new Constructors().rejected(rejection, kind.name(), "why", null));
       }
       assertTrue(bytes.toString(ISO_8859_1).contains("brama.client.RejectionCause"));
       try (var in = new ObjectInputStream(new ByteArrayInputStream(bytes.toByteArray()))) {

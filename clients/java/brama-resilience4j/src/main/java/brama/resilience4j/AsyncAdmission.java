@@ -1,6 +1,7 @@
 package brama.resilience4j;
 
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
+import io.github.resilience4j.reactor.circuitbreaker.operator.CircuitBreakerOperator;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
@@ -36,6 +37,25 @@ public final class AsyncAdmission {
     return breaker instanceof SharedBreaker shared
         ? Flux.defer(() -> EventLoops.isCurrent() ? admit(shared, guarded) : guarded)
         : guarded;
+  }
+
+  /**
+   * Guards {@code work} in the place of {@code CircuitBreakerOperator}, which tells a breaker only
+   * the end of a stream. With {@link Sharing#ADAPTIVE} and {@link Sharing#NO_POLICY}, the first
+   * item then is the answer of the dependency. Other breakers judge the whole call, as configured.
+   */
+  public static <T> Flux<T> stream(CircuitBreaker breaker, Flux<T> work) {
+    if (!(breaker instanceof SharedBreaker shared) || shared.ownRules) {
+      return of(breaker, work.transformDeferred(CircuitBreakerOperator.of(breaker)));
+    }
+    return of(breaker, Flux.defer(() -> observe(work, shared.subscribe())));
+  }
+
+  private static <T> Flux<T> observe(Flux<T> work, SharedBreaker.Subscriber subscriber) {
+    return work.doOnNext(item -> subscriber.onItem())
+        .doOnComplete(() -> subscriber.onEnd(null, false))
+        .doOnError(error -> subscriber.onEnd(error, false))
+        .doOnCancel(() -> subscriber.onEnd(null, true));
   }
 
   private static <T> Publisher<T> admit(SharedBreaker breaker, Publisher<T> guarded) {

@@ -20,6 +20,7 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.LongSupplier;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
@@ -31,6 +32,9 @@ final class SharedBreaker implements CircuitBreaker {
   private record Prepared(SharedBreaker breaker, Decision decision) {}
 
   private static final ThreadLocal<Prepared> PREPARED = new ThreadLocal<>();
+
+  /** Whether the configuration has the rules of the circuit. */
+  final boolean ownRules;
 
   private final String name;
   private final CircuitBreakerConfig config;
@@ -66,6 +70,7 @@ final class SharedBreaker implements CircuitBreaker {
     this.name = circuit.name().identifier();
     this.config = config;
     this.tags = tags;
+    this.ownRules = ownRules;
     clock = Configs.clock(config);
     this.circuit = circuit;
     Duration wait = Configs.firstWait(config);
@@ -112,16 +117,58 @@ final class SharedBreaker implements CircuitBreaker {
     }
   }
 
+  private Decision takeDecision() {
+    Prepared prepared = PREPARED.get();
+    if (prepared == null || !prepared.breaker().equals(this)) {
+      return gate.decide();
+    }
+    PREPARED.remove();
+    return prepared.decision();
+  }
+
+  /** Admits a stream, whose subscriber keeps the client's call so that it can report each item. */
+  Subscriber subscribe() {
+    Decision decision = takeDecision();
+    if (!admits(decision)) {
+      throw createCallNotPermittedException(this);
+    }
+    return new Subscriber(decision);
+  }
+
+  /** Counts the signals of one subscription as Resilience4j's operator does, and its items too. */
+  final class Subscriber {
+    private final Decision decision;
+    private final long start = getCurrentTimestamp();
+    private final AtomicBoolean ended = new AtomicBoolean();
+    private volatile boolean hasItems;
+
+    private Subscriber(Decision decision) {
+      this.decision = decision;
+    }
+
+    void onItem() {
+      hasItems = true;
+      if (decision.call() != null) {
+        decision.call().item();
+      }
+    }
+
+    void onEnd(@Nullable Throwable error, boolean cancelled) {
+      if (ended.getAndSet(true)) {
+        return;
+      } else if (error != null) {
+        outcomes.error(decision.call(), since(start), error);
+      } else if (hasItems || !cancelled) {
+        outcomes.result(decision.call(), since(start), null);
+      } else {
+        abandon(decision);
+      }
+    }
+  }
+
   @Override
   public boolean tryAcquirePermission() {
-    Decision decision;
-    Prepared prepared = PREPARED.get();
-    if (prepared != null && prepared.breaker().equals(this)) {
-      PREPARED.remove();
-      decision = prepared.decision();
-    } else {
-      decision = gate.decide();
-    }
+    Decision decision = takeDecision();
     if (!admits(decision)) {
       return false;
     }

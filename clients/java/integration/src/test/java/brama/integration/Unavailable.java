@@ -1,7 +1,6 @@
 package brama.integration;
 
 import brama.client.RejectedException;
-import io.opentelemetry.api.trace.Span;
 import java.time.Duration;
 import org.springframework.http.ResponseEntity;
 import org.springframework.web.bind.annotation.ExceptionHandler;
@@ -12,9 +11,6 @@ import org.springframework.web.bind.annotation.RestControllerAdvice;
 class Unavailable {
   @ExceptionHandler
   ResponseEntity<Void> answer(RejectedException rejected) {
-    Span.current()
-        .setAttribute("brama.circuit", rejected.rejection().circuit().toString())
-        .setAttribute("brama.rejection.cause", rejected.rejectionCause());
     var answer = ResponseEntity.status(503);
     Duration wait = rejected.rejection().retryAfter();
     if (wait != null) {

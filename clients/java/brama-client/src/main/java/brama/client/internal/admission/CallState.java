@@ -6,10 +6,11 @@ import org.jspecify.annotations.Nullable;
 
 /** What the parts of a gate know about an admitted call. Times are in nanoseconds. */
 public abstract class CallState {
-  // SLOW is a call that still runs, and has been counted as slow.
+  // SLOW is a call that still runs, and has been counted as slow. STREAMING has had an item.
   static final int RUNNING = 0;
   static final int SLOW = 1;
-  static final int ENDED = 2;
+  static final int STREAMING = 2;
+  static final int ENDED = 3;
 
   static final int NO_CELL = -1;
 
@@ -33,6 +34,15 @@ public abstract class CallState {
 
   /** How long the call has waited for its admission. */
   long waited;
+
+  /** Whether the call was admitted while the cluster blocked most calls. */
+  boolean duringOutage;
+
+  /** The span of OpenTelemetry that was current at the admission. */
+  public @Nullable Object span;
+
+  /** Null until the first item. */
+  volatile Streams.@Nullable Progress stream;
 
   /** Null unless the call counts for the load. */
   @Nullable Cohort cohort;
@@ -64,6 +74,9 @@ public abstract class CallState {
   /** The duration that the program has stated, or -1. */
   long stated = -1;
 
+  /** How long the reader of a body took to begin reading, which is no part of the duration. */
+  int readerMicros;
+
   private volatile int phase;
 
   /** Writing needs the gate's lock. The lane can read an old count, but all its calls pass. */
@@ -82,6 +95,10 @@ public abstract class CallState {
     return phase != ENDED;
   }
 
+  public boolean hasItems() {
+    return stream != null;
+  }
+
   boolean hasOwnSlot() {
     return cohort != null && !cohort.isShared();
   }
@@ -95,7 +112,7 @@ public abstract class CallState {
         gate().view.down
             ? innerFailures == 0 && gate().strayFailedAt < began
             : innerFailures < MAX_INNER_FAILURES;
-    return probe || (works && origin.equals(gate().origin()));
+    return probe || (works && stream == null && origin.equals(gate().origin()));
   }
 
   /** Tells this call's failure to the call around it. Needs the gate's lock. */
@@ -108,7 +125,7 @@ public abstract class CallState {
   }
 
   long duration(long now) {
-    return stated >= 0 ? stated : Math.max(now - began, 0);
+    return stated >= 0 ? stated : Math.max(now - began - readerMicros * 1000L, 0);
   }
 
   /** Returns whether the call is slow, without the time that the process has stalled. */
@@ -121,6 +138,11 @@ public abstract class CallState {
   /** Marks the call as slow. Returns false if it has ended, or was slow already. */
   boolean becomeSlow() {
     return PHASE.compareAndSet(this, RUNNING, SLOW);
+  }
+
+  /** Marks the call as a stream, unless it has ended. Returns the phase that it had. */
+  int becomeStream() {
+    return PHASE.getAndUpdate(this, was -> was == ENDED ? ENDED : STREAMING);
   }
 
   /** Returns the phase that the call had. */

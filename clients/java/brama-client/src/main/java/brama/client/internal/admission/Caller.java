@@ -41,6 +41,10 @@ public final class Caller {
 
   public RejectionKind cause = RejectionKind.OPEN;
   public String explanation = "";
+  public @Nullable String sheddingCause;
+
+  /** The caller's span of OpenTelemetry. After a wait, another thread can decide about the call. */
+  public @Nullable Object span;
 
   public Caller(
       Handle handle, long askedAt, long deadline, long timeout, @Nullable CallState outer) {

@@ -248,6 +248,8 @@ public final class Decide {
     var ticket = new Ticket(gate, caller.handle, origin, now, gate.view.slow);
     gate.load.begin(ticket, caller.timeout, caller.outer);
     ticket.waited = now - caller.askedAt;
+    ticket.span = caller.span;
+    ticket.duringOutage = gate.view.down;
     if (ticket.slow > 0) {
       gate.running.add(ticket);
     }
@@ -255,15 +257,23 @@ public final class Decide {
   }
 
   /** Counts a call that an adapter has rejected. It is logged only if the gate rejects too. */
-  public static void countOutsideRejection(Gate gate) {
+  public static void countOutsideRejection(Gate gate, Caller caller) {
     long now = Clock.read();
     gate.buffer.addRejection();
     gate.readiness.onRejected(now, now);
     if (!gate.admitsAll(now)) {
-      RejectionKind cause =
-          cause(gate, gate.breaker == null ? gate.view.state : gate.breaker.state);
-      gate.context.rejections.note(gate.rejections, cause, cause.explain(gate.view), now);
+      State state = gate.breaker == null ? gate.view.state : gate.breaker.state;
+      explain(gate, caller, cause(gate, state), now);
     }
+  }
+
+  /** Tells the caller and the log why a call is rejected. */
+  private static void explain(Gate gate, Caller caller, RejectionKind cause, long now) {
+    caller.cause = cause;
+    caller.explanation = cause.explain(gate.view, gate.lastSuspension);
+    caller.sheddingCause =
+        cause == RejectionKind.SHEDDING ? gate.view.json.object("rejection").text("cause") : null;
+    gate.context.rejections.note(gate.rejections, cause, caller.explanation, now);
   }
 
   private static RejectionKind cause(Gate gate, State state) {
@@ -295,9 +305,7 @@ public final class Decide {
       @Nullable String reason,
       long retryAt,
       long now) {
-    caller.cause = cause;
-    caller.explanation = caller.cause.explain(gate.view);
-    gate.context.rejections.note(gate.rejections, caller.cause, caller.explanation, now);
+    explain(gate, caller, cause, now);
     gate.buffer.addRejection();
     gate.readiness.onRejected(retryAt, now);
     // The shadow breaker learns only of the calls that were rejected because of failures.

@@ -63,9 +63,6 @@ public final class Gate extends GateState {
   /** The next time at which the gate changes without a call or a message. */
   private volatile long dueAt = NEVER;
 
-  /** The revision of the last suspension, so that each suspension is applied only once. */
-  private long lastSuspension;
-
   private Snapshot announced = new Snapshot(State.CLOSED, Mode.NORMAL, 0, null, null, 0, 1, false);
 
   private @Nullable CompletableFuture<Boolean> nextChange;
@@ -127,8 +124,13 @@ public final class Gate extends GateState {
     }
   }
 
-  /** Runs the program's hook {@code onCall}. The caller must not have the lock. */
-  public void tell(Outcome outcome, long duration) {
+  /** Tells an outcome to OpenTelemetry and the hook {@code onCall}. Must run without the lock. */
+  public void tell(Outcome outcome, long duration, @Nullable Object span, @Nullable String cause) {
+    var telemetry = context.settings.telemetry;
+    if (telemetry != null) {
+      context.log.run(
+          "OpenTelemetry", () -> telemetry.onCall(name, outcome, duration, span, cause));
+    }
     var hook = context.settings.onCall;
     if (hook != null) {
       context.log.run("onCall", () -> hook.onCall(name, outcome, Duration.ofNanos(duration)));
@@ -182,9 +184,9 @@ public final class Gate extends GateState {
       lastKnownMode.onView();
       registration.onView(revision, message.is("unregistered"));
       Json suspension = message.object("suspension");
-      if (suspension.integer("revision", 0) != lastSuspension
+      if (suspension.integer("revision", 0) != lastSuspension.integer("revision", 0)
           && !Collections.disjoint(suspension.list("sessions"), context.sessions)) {
-        lastSuspension = suspension.integer("revision", 0);
+        lastSuspension = suspension;
         if (!suspended || breaker == null) {
           breaker = new OfflineBreaker();
         }
@@ -268,7 +270,7 @@ public final class Gate extends GateState {
   public void onNewCluster() {
     tag = "";
     revision = 0;
-    lastSuspension = 0;
+    lastSuspension = Json.EMPTY;
     // The waiting outcomes count only in the new cluster's statistics, and change no state.
     buffer.outcomes.expire(NEVER);
     lastKnownMode.forget();

@@ -69,6 +69,9 @@ public abstract class GateState {
 
   boolean suspended;
 
+  /** The last suspension of this client. Its revision makes sure that it is applied only once. */
+  Json lastSuspension = Json.EMPTY;
+
   /** When the offline breaker takes over because requests for permits get no answer. */
   long unansweredAt = NEVER;
 

@@ -40,6 +40,12 @@ public final class Load {
   /** The timeout of the last call that had one, or 0. */
   private volatile long timeout;
 
+  /**
+   * If the last answer was the first item of a stream: the limit that applied to it, or 0 for none.
+   * It replaces {@link #timeout}, which not every stream obeys. Otherwise -1.
+   */
+  private volatile long streamLimit = -1;
+
   /** The duration of the last call that timed out, or 0. It is the guess for the timeout. */
   private volatile long timedOut;
 
@@ -75,9 +81,15 @@ public final class Load {
   /** {@code share} is that of sampling, and not that of the limit. */
   public Json state(double share, long now) {
     timed = 0;
+    long known = knownTimeout();
     return Json.of("running", advance(now), "share", share)
         .put("success_us", Math.min(success / 1000, Integer.MAX_VALUE))
-        .put("timeout_ms", Math.min((timeout > 0 ? timeout : timedOut) / MILLI, Integer.MAX_VALUE));
+        .put("timeout_ms", Math.min((known > 0 ? known : timedOut) / MILLI, Integer.MAX_VALUE));
+  }
+
+  private long knownTimeout() {
+    long ofStream = streamLimit;
+    return ofStream >= 0 ? ofStream : timeout;
   }
 
   /** Fills the bucket, and begins a cohort if the period is over. Returns the running calls. */
@@ -123,6 +135,13 @@ public final class Load {
     }
   }
 
+  /** For the load, a stream ends with its first item, for which it had {@code limitOfItem}. */
+  void onFirstItem(CallState ticket, long limitOfItem) {
+    end(ticket, Outcome.SUCCESS, null);
+    ticket.cohort = null;
+    streamLimit = limitOfItem == Clock.NEVER ? 0 : limitOfItem;
+  }
+
   /** Frees the slot of a call, and notes the duration of a success or a timeout. */
   void end(CallState ticket, Outcome outcome, @Nullable Cause failure) {
     if (ticket.cohort != null && !ticket.cohort.isShared()) {
@@ -136,7 +155,10 @@ public final class Load {
     }
     // A success that takes longer than the guessed timeout shows that the guess is wrong. So each
     // success is measured while there is a guess.
-    boolean guesses = timedOut > 0 && timeout == 0;
+    boolean guesses = timedOut > 0 && knownTimeout() == 0;
+    if (streamLimit >= 0 && outcome == Outcome.SUCCESS) {
+      streamLimit = -1;
+    }
     if (outcome == Outcome.SUCCESS
         && ticket.clientError == 0
         && (timed < TIMED || guesses || current().nextInt(TIMED) == 0)) {

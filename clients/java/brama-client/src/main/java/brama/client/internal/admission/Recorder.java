@@ -14,6 +14,7 @@ import brama.client.internal.admission.view.View;
 import brama.client.internal.admission.view.View.Reporting;
 import brama.client.internal.base.Clock;
 import brama.client.internal.outcome.Cause;
+import java.util.concurrent.ThreadLocalRandom;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -25,6 +26,7 @@ import org.jspecify.annotations.Nullable;
  *   <li>{@link ConsecutiveFailures} asks for an urgent report, or begins a hold.
  *   <li>{@link RateAlarm} reports early when this client's failure rate reaches the threshold.
  *   <li>{@link OfflineRecorder} opens and closes the offline breaker.
+ *   <li>{@link Streams} decides whether a stream counts at its first item or at its end.
  * </ul>
  *
  * <p>All of these need the gate's lock. See "When to report" and "Stalls" in
@@ -42,6 +44,7 @@ public final class Recorder {
   private final Probes probes;
   private final ReportBuffer buffer;
   private final OfflineRecorder offline;
+  private final Streams streams = new Streams();
 
   Recorder(GateState gate, Lane lane, Probes probes, ReportBuffer buffer) {
     this.gate = gate;
@@ -66,7 +69,10 @@ public final class Recorder {
       @Nullable Cause failure,
       double draw,
       long now) {
-    if (outcome == Outcome.IGNORED) {
+    Streams.Progress stream = ticket.stream;
+    if (stream != null) {
+      countedSlow = stream.wasSlow; // Its first item has already counted as the answer.
+    } else if (outcome == Outcome.IGNORED) {
       gate.unanswered.onIgnored(ticket, now);
     } else {
       gate.unanswered.onAnswers(1);
@@ -76,7 +82,7 @@ public final class Recorder {
       probes.onEnd(ticket, outcome, !ticket.permit.isEmpty() && !countedSlow, now);
     }
     boolean pausedProbe = ticket.probe && spansPause(ticket);
-    boolean wasSlow = countedSlow || (!pausedProbe && ticket.isSlow(now));
+    boolean wasSlow = countedSlow || (stream == null && !pausedProbe && ticket.isSlow(now));
     if (wasSlow && !countedSlow) {
       countSlow(ticket, now);
     }
@@ -97,12 +103,60 @@ public final class Recorder {
       ticket.onFailed(now);
       gate.rejections.onFailure(realFailure, now);
     }
-    // A permit gets only one outcome. For a slow probe, that was "slow".
-    if (!wasSlow || ticket.permit.isEmpty()) {
-      countResult(call, failure, draw, now);
+    boolean broken = stream != null && realFailure != null;
+    if (stream != null && failure == null && stream.counted && judgesByFirstItem()) {
+      buffer.addCompleted();
+    } else if (!wasSlow || ticket.permit.isEmpty()) {
+      // A permit gets only one outcome. For a slow probe, that was "slow".
+      countResult(call, failure, draw, now).broken += broken ? 1 : 0;
+    }
+    if (broken) {
+      streams.onBreak(ticket.duration(now));
+    } else if (failure == null && ticket.probe) {
+      streams.onSuccess();
     }
     offline.endIfProbe(ticket, realFailure, now);
     return outcome;
+  }
+
+  /** Counts the first item of a stream as its answer and, while streams work, as a success. */
+  void onFirstItem(CallState ticket, boolean countedSlow, long now) {
+    gate.unanswered.onAnswers(1);
+    boolean pausedProbe = ticket.probe && spansPause(ticket);
+    var stream = new Streams.Progress(now, countedSlow || (!pausedProbe && ticket.isSlow(now)));
+    if (stream.wasSlow && !countedSlow) {
+      countSlow(ticket, now);
+    } else if (!stream.wasSlow && !ticket.probe && judgesByFirstItem()) {
+      countStream(ticket, stream, now);
+    } else {
+      stream.awaitsFlow = !stream.wasSlow && (ticket.probe || ticket.duringOutage);
+    }
+    ticket.stream = stream;
+  }
+
+  /** Counts a stream that has flowed for long enough, so that an endless one can end an outage. */
+  void onLaterItem(CallState ticket, Streams.Progress stream, long now) {
+    if (stream.awaitsFlow && !spansPause(ticket) && streams.hasFlowed(stream, now)) {
+      stream.awaitsFlow = false;
+      streams.onSuccess();
+      probes.onEnd(ticket, Outcome.SUCCESS, !ticket.permit.isEmpty(), now);
+      countStream(ticket, stream, now);
+      offline.endIfProbe(ticket, null, now);
+      ticket.probe = false;
+      ticket.permit = "";
+    }
+  }
+
+  private boolean judgesByFirstItem() {
+    return streams.judgesByFirstItem(gate.view, gate.context.status.standalone);
+  }
+
+  private void countStream(CallState ticket, Streams.Progress stream, long now) {
+    stream.counted = true;
+    probes.onCounted();
+    buffer.expire(now);
+    double draw = ThreadLocalRandom.current().nextDouble();
+    countResult(callOf(ticket, false), null, draw, now).firstItems++;
   }
 
   /** Counts the successes that took the lane. None of them was sampled. */
@@ -156,8 +210,11 @@ public final class Recorder {
     }
   }
 
-  /** Counts successes or a failure, and checks whether they need a report or meet a rule. */
-  private void countResult(Calls calls, @Nullable Cause failure, double draw, long now) {
+  /**
+   * Counts successes or a failure, and checks whether they need a report or meet a rule. Returns
+   * their item.
+   */
+  private Item countResult(Calls calls, @Nullable Cause failure, double draw, long now) {
     Reporting report = gate.report;
     boolean failed = failure != null;
     boolean hasPermit = !calls.permit().isEmpty();
@@ -170,7 +227,7 @@ public final class Recorder {
     // The rest is only for ordinary calls that can change the state.
     boolean current = calls.origin().equals(gate.origin());
     if (hasPermit || !(current || calls.origin().generation() < 0)) {
-      return;
+      return item;
     }
     if (consecutiveFailures.needsUrgentReport(failed)) {
       buffer.flushEarly(Flush.URGENT);
@@ -179,6 +236,7 @@ public final class Recorder {
     }
     if (failure == null) {
       consecutiveFailures.onSuccess();
+      streams.onSuccess();
     } else {
       consecutiveFailures.onFailure(item, failure, excused, sampled, now);
     }
@@ -189,6 +247,7 @@ public final class Recorder {
       }
       offline.countForRate(calls.count(), failure, rules, now);
     }
+    return item;
   }
 
   private Calls callOf(CallState ticket, boolean wasSlow) {
@@ -208,6 +267,12 @@ public final class Recorder {
       return true;
     } else if (!failure.isTimeout()) {
       return false;
+    }
+    Streams.Progress stream = ticket.stream;
+    if (stream != null) {
+      // Only the wait for the next item has timed out, however long the stream was.
+      long stalled = gate.context.stalls.stalledSince(stream.lastAt);
+      return stalled >= LEAST_LOST_TIME && stalled > (now - stream.lastAt) / 2;
     }
     long lost = ticket.waited + gate.context.stalls.stalledSince(ticket.began);
     long whole = ticket.waited + ticket.duration(now);

@@ -115,6 +115,12 @@ public final class ReportBuffer {
     return item;
   }
 
+  /** Adds the good end of a stream that has counted as a success before. */
+  void addCompleted() {
+    outcomes.old().completed++;
+    dropIfClosed(1);
+  }
+
   void addRejection() {
     outcomes.old().summary.rejected++;
     dropIfClosed(1);

@@ -72,6 +72,55 @@ public final class Ticket extends CallState implements Call {
   }
 
   @Override
+  public void item() {
+    item(Clock.NEVER);
+  }
+
+  /** Notes an item. {@code limit} is the timeout that the client has enforced for it. */
+  public void item(long limit) {
+    long now = gate.context.stalls.now();
+    Streams.Progress known = stream;
+    if (known != null) {
+      known.lastAt = now;
+    }
+    if (isRunning()
+        && (known == null || (known.awaitsFlow && now - known.firstAt >= Streams.MIN_FLOW))) {
+      gate.change(() -> countItem(limit, now));
+    }
+  }
+
+  /** Needs the gate's lock, so that an end on another thread sees all of this or nothing. */
+  private void countItem(long limit, long now) {
+    int was = becomeStream();
+    Streams.Progress known = stream;
+    if (was != ENDED && known != null) {
+      gate.recorder.onLaterItem(this, known, now);
+    } else if (was != ENDED) {
+      gate.running.remove(this);
+      gate.load.onFirstItem(this, limit);
+      gate.succeededAt = now;
+      gate.recorder.onFirstItem(this, was == SLOW, now);
+    }
+  }
+
+  /** Stops the call's clock while it waits for its reader, who must not make it look slow. */
+  public void stopClock() {
+    stated = duration(Clock.read());
+  }
+
+  public void resumeClock() {
+    if (stated >= 0 && isRunning()) {
+      readerMicros = (int) ((Clock.read() - began - stated) / 1000);
+      stated = -1;
+    }
+  }
+
+  /** Ends a stream whose next item has not arrived within {@code limit}. */
+  public void timeOut(long limit) {
+    end(Outcome.FAILURE, handle.classifier().timeout("the stream was silent for ", limit));
+  }
+
+  @Override
   public Outcome succeed() {
     return end(Outcome.SUCCESS, null);
   }
@@ -136,14 +185,14 @@ public final class Ticket extends CallState implements Call {
     }
     cancelled = true;
     abandoned = !handle.classifier().hasDropLimit();
-    Cause failure = handle.classifier().dropped(duration(Clock.read()));
+    Cause failure = hasItems() ? null : handle.classifier().dropped(duration(Clock.read()));
     return end(failure == null ? Outcome.IGNORED : Outcome.FAILURE, failure);
   }
 
   @Override
   public void forget() {
-    // A probe must still end, so that another call can probe.
-    if (probe) {
+    // A probe must still end, so that another call can probe. A stream has counted in part already.
+    if (probe || hasItems()) {
       cancelled = true;
       ignore();
     } else if (becomeEnded() != ENDED) {
@@ -235,10 +284,10 @@ public final class Ticket extends CallState implements Call {
     return counted == null ? Outcome.IGNORED : counted;
   }
 
-  /** Tells the outcome to the program's hook {@code onCall}, unless the outcome is null. */
+  /** Tells the outcome to OpenTelemetry and the hook {@code onCall}, unless it is null. */
   public void tell(@Nullable Outcome outcome) {
-    if (outcome != null && gate.context.settings.onCall != null) {
-      gate.tell(outcome, duration(Clock.read()));
+    if (outcome != null && (gate.context.settings.onCall != null || span != null)) {
+      gate.tell(outcome, duration(Clock.read()), span, null);
     }
   }
 
@@ -250,9 +299,10 @@ public final class Ticket extends CallState implements Call {
     int was = becomeEnded();
     if (was == ENDED) {
       return null;
+    } else if (was != STREAMING) {
+      gate.running.remove(this);
+      gate.load.end(this, outcome, failure);
     }
-    gate.running.remove(this);
-    gate.load.end(this, outcome, failure);
     Stalls stalls = gate.context.stalls;
     if (outcome == Outcome.SUCCESS
         && (began <= stalls.tickedAt || Math.abs(began - gate.succeededAt) > NEAR)) {
@@ -280,10 +330,10 @@ public final class Ticket extends CallState implements Call {
       return outcome;
     }
     long now = stalls.now();
+    // The duration of a broken stream says nothing about how long the dependency takes to answer.
+    boolean timed = gate.report.load() && was != STREAMING;
     Cause reported =
-        failure == null
-            ? null
-            : failure.reported(gate.report.load() ? Duration.ofNanos(duration(now)) : null);
+        failure == null ? null : failure.reported(timed ? Duration.ofNanos(duration(now)) : null);
     try {
       return gate.get(
           now, () -> gate.recorder.end(this, was == SLOW, outcome, reported, draw, now));

@@ -63,7 +63,8 @@ public final class Client implements BramaClient {
   }
 
   public Guard guardOf(Gate gate, Handle handle, @Nullable Duration timeout) {
-    return new Guard(runtime, commands, gate, handle, timeout);
+    long limit = timeout == null ? Clock.NEVER : Checks.nanos(timeout);
+    return new Guard(runtime, commands, gate, handle, limit, Clock.NEVER);
   }
 
   public Classifier classifier(Classifier.Rules rules) {

@@ -4,6 +4,7 @@ import static brama.client.internal.api.Stages.whenDone;
 import static brama.client.internal.base.Clock.MILLI;
 import static brama.client.internal.base.Clock.NEVER;
 import static java.util.Objects.requireNonNull;
+import static java.util.Objects.requireNonNullElse;
 
 import brama.client.Admission;
 import brama.client.Call;
@@ -26,16 +27,20 @@ import brama.client.internal.admission.Scope;
 import brama.client.internal.admission.Ticket;
 import brama.client.internal.admission.context.Handle;
 import brama.client.internal.base.Checks;
+import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
 import brama.client.internal.base.Signal;
 import brama.client.internal.base.Throwables;
 import brama.client.internal.outcome.FailureKind;
+import brama.client.internal.outcome.Responses;
 import brama.client.internal.outcome.Results;
 import brama.client.internal.session.ClientRuntime;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.function.BiConsumer;
+import java.util.function.Function;
+import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -48,18 +53,21 @@ public final class Guard implements Circuit {
   private final ClientRuntime runtime;
   private final Handle handle;
   private final long timeout;
+  private final long streamTimeout;
 
   Guard(
       ClientRuntime runtime,
       Commands commands,
       Gate gate,
       Handle handle,
-      @Nullable Duration timeout) {
+      long timeout,
+      long streamTimeout) {
     this.commands = commands;
     this.gate = gate;
     this.runtime = runtime;
     this.handle = handle;
-    this.timeout = timeout == null ? NEVER : Checks.nanos(timeout);
+    this.timeout = timeout;
+    this.streamTimeout = streamTimeout;
   }
 
   @Override
@@ -69,27 +77,24 @@ public final class Guard implements Circuit {
 
   @Override
   public Circuit withTimeout(Duration limit) {
-    return new Guard(runtime, commands, gate, handle, Checks.positive("timeout", limit));
+    return with(Checks.nanos(Checks.positive("timeout", limit)), streamTimeout);
+  }
+
+  @Override
+  public Circuit withStreamTimeout(Duration limit) {
+    return with(timeout, Checks.nanos(Checks.positive("streamTimeout", limit)));
+  }
+
+  private Guard with(long callLimit, long itemLimit) {
+    return new Guard(runtime, commands, gate, handle, callLimit, itemLimit);
   }
 
   @Override
   public <T extends @Nullable Object, E extends Throwable> T call(Work<T, E> work) throws E {
     requireNonNull(work);
     var ticket = (Ticket) acquire();
-    Deadline deadline =
-        timeout == NEVER
-            ? null
-            : new Deadline(ticket, handle.classifier(), runtime.threads, timeout);
-    T result;
-    try {
-      result = ticket.inside(work);
-    } catch (Throwable error) {
-      if (deadline != null && deadline.end()) {
-        throw runtime.exceptions.timeout(timeout, error);
-      }
-      ticket.endWith(error);
-      throw error;
-    }
+    Deadline deadline = deadlineOf(ticket);
+    T result = run(ticket, work, deadline);
     Results kind = Results.of(result);
     if (kind == Results.STAGE && result != null) {
       endLater(ticket, (CompletionStage<?>) result, deadline);
@@ -98,10 +103,56 @@ public final class Guard implements Circuit {
         ticket.noteIfUnseen(result, kind);
         ticket.ignore();
       } else {
-        ticket.endWithResult(result, kind);
+        return endOrFollowBody(ticket, result, kind);
       }
     }
     return result;
+  }
+
+  private @Nullable Deadline deadlineOf(Ticket ticket) {
+    return timeout == NEVER
+        ? null
+        : new Deadline(ticket, handle.classifier(), runtime.threads, timeout);
+  }
+
+  /** Runs blocking work, and ends the call only if that throws. */
+  private <T extends @Nullable Object, E extends Throwable> T run(
+      Ticket ticket, Work<T, E> work, @Nullable Deadline deadline) throws E {
+    try {
+      return ticket.inside(work);
+    } catch (Throwable error) {
+      if (deadline != null && deadline.end()) {
+        throw runtime.exceptions.timeout(timeout, error);
+      }
+      ticket.endWith(error);
+      throw error;
+    }
+  }
+
+  /** Returns the result for the caller. If it has an unread body, the call ends with that. */
+  private <T extends @Nullable Object> T endOrFollowBody(Ticket ticket, T result, Results kind) {
+    if (kind == Results.HTTP && Bodies.isUnread(result) && !handle.classifier().judgesResults()) {
+      return Bodies.guard(result, new GuardedStream(ticket, runtime, streamTimeout));
+    }
+    ticket.endWithResult(result, kind);
+    return result;
+  }
+
+  @Override
+  public <R, T extends @Nullable Object, E extends Throwable> Stream<T> stream(
+      Work<R, E> open, Function<? super R, Stream<T>> items) throws E {
+    requireNonNull(open);
+    requireNonNull(items);
+    if (streamTimeout < timeout) {
+      return with(streamTimeout, streamTimeout).stream(open, items);
+    }
+    var ticket = (Ticket) acquire();
+    Deadline deadline = deadlineOf(ticket);
+    R source = run(ticket, open, deadline);
+    if ((deadline == null || !deadline.end()) && Responses.statusOf(source) >= 400) {
+      ticket.endWithResult(source);
+    }
+    return new GuardedStream(ticket, runtime, streamTimeout).open(source, items, timeout);
   }
 
   private void endLater(Ticket ticket, CompletionStage<?> stage, @Nullable Deadline deadline) {
@@ -112,7 +163,7 @@ public final class Guard implements Circuit {
         stage,
         (value, error) -> {
           if (deadline == null || !deadline.end()) {
-            end(ticket, value, error);
+            var _ = error == null ? ticket.endWithResult(value) : ticket.endWith(error);
           }
         });
   }
@@ -141,16 +192,8 @@ public final class Guard implements Circuit {
 
   private <T extends @Nullable Object> void start(
       Ticket ticket, Work<? extends CompletionStage<T>, ?> work, CompletableFuture<T> result) {
-    if (timeout != NEVER) {
-      Runnable cancel = runtime.threads.after(timeout, () -> expire(ticket, result));
-      whenDone(
-          result,
-          (value, error) -> {
-            if (error != null || !ticket.isRunning()) {
-              cancel.run();
-            }
-          });
-    }
+    Runnable stopTimer =
+        timeout == NEVER ? () -> {} : runtime.threads.after(timeout, () -> expire(ticket, result));
     CompletionStage<T> stage;
     try {
       stage =
@@ -163,10 +206,11 @@ public final class Guard implements Circuit {
     whenDone(
         stage,
         (value, error) -> {
-          end(ticket, value, error);
+          stopTimer.run();
           if (error == null) {
-            result.complete(value);
+            result.complete(endOrFollowBody(ticket, value, Results.of(value)));
           } else {
+            ticket.endWith(error);
             result.completeExceptionally(Throwables.unwrap(error));
           }
         });
@@ -175,6 +219,7 @@ public final class Guard implements Circuit {
         result,
         (value, error) -> {
           if (error != null) {
+            stopTimer.run();
             // Of the caller's errors, only a timeout is about the dependency.
             if (ticket.isRunning() && FailureKind.of(error) == FailureKind.TIMEOUT) {
               ticket.endWith(error);
@@ -196,14 +241,6 @@ public final class Guard implements Circuit {
             ticket.tell(outcome);
             result.completeExceptionally(runtime.exceptions.timeout(timeout, null));
           });
-    }
-  }
-
-  private void end(Ticket ticket, @Nullable Object value, @Nullable Throwable error) {
-    if (error == null) {
-      ticket.endWithResult(value, Results.of(value));
-    } else {
-      ticket.endWith(error);
     }
   }
 
@@ -246,7 +283,22 @@ public final class Guard implements Circuit {
   }
 
   private Caller newCaller(long now, long deadline) {
-    return new Caller(handle, now, deadline, timeout, outer());
+    var caller = new Caller(handle, now, deadline, timeout, outer());
+    caller.span = currentSpan();
+    return caller;
+  }
+
+  private @Nullable Object currentSpan() {
+    var telemetry = runtime.settings.telemetry;
+    return telemetry == null ? null : telemetry.currentSpan();
+  }
+
+  private void tellRejection(Caller caller) {
+    String cause =
+        caller.span == null
+            ? null
+            : requireNonNullElse(caller.sheddingCause, Json.nameOf(caller.cause));
+    gate.tell(Outcome.REJECTED, 0, caller.span, cause);
   }
 
   private @Nullable CallState outer() {
@@ -256,7 +308,8 @@ public final class Guard implements Circuit {
   private RejectedException exception(Caller caller, Rejection rejection) {
     return caller.cause.isState()
         ? new RejectedException(rejection)
-        : runtime.exceptions.rejected(rejection, caller.cause.name(), caller.explanation);
+        : runtime.exceptions.rejected(
+            rejection, caller.cause.name(), caller.explanation, caller.sheddingCause);
   }
 
   /** The fast path: an open lane is the cached result of {@link Decide#decide}. */
@@ -266,6 +319,7 @@ public final class Guard implements Circuit {
       return null;
     }
     var ticket = new Ticket(gate, handle, lane.origin(), now, lane.view().slow);
+    ticket.span = currentSpan();
     gate.load.begin(ticket, timeout, outer());
     if (ticket.slow > 0) {
       gate.running.add(ticket);
@@ -327,7 +381,7 @@ public final class Guard implements Circuit {
   private @Nullable Admission decide(Caller caller, long now) {
     Admission answer = gate.<@Nullable Admission>get(now, () -> Decide.decide(gate, caller, now));
     if (answer instanceof Rejection) {
-      gate.tell(Outcome.REJECTED, 0);
+      tellRejection(caller);
     }
     return answer;
   }
@@ -341,6 +395,7 @@ public final class Guard implements Circuit {
       ticket.slotOwner = Scope.outerCall(gate);
       Scope.onPastCall(gate);
     }
+    ticket.span = currentSpan();
     gate.load.resume(ticket);
     return ticket.took(duration);
   }
@@ -399,8 +454,9 @@ public final class Guard implements Circuit {
 
   @Override
   public void countRejected() {
-    gate.change(() -> Decide.countOutsideRejection(gate));
-    gate.tell(Outcome.REJECTED, 0);
+    Caller caller = newCaller(Clock.read(), 0);
+    gate.change(() -> Decide.countOutsideRejection(gate, caller));
+    tellRejection(caller);
   }
 
   @Override

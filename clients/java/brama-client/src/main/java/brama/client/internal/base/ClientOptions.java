@@ -31,5 +31,6 @@ public final class ClientOptions {
   public OfflineChoice onUnreachable = OfflineChoice.LOCAL;
   public boolean flushAtExit = true;
   public @Nullable CallHook onCall;
+  public @Nullable Telemetry telemetry;
   public Consumer<Boolean> onConnectivity = online -> {};
 }

@@ -28,5 +28,6 @@ public interface Exceptions {
   CallTimeoutException timeout(long timeout, @Nullable Throwable cause);
 
   /** For a call that something else than the state has stopped. {@code cause} is in upper case. */
-  RejectedException rejected(Rejection rejection, String cause, String explanation);
+  RejectedException rejected(
+      Rejection rejection, String cause, String explanation, @Nullable String sheddingCause);
 }

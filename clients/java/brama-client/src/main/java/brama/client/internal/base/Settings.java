@@ -64,6 +64,7 @@ public final class Settings {
   public final boolean flushAtExit;
   public final boolean warnUnseen;
   public final @Nullable CallHook onCall;
+  public final @Nullable Telemetry telemetry;
   public final Consumer<Boolean> onConnectivity;
 
   public final FailureRules failureRules;
@@ -106,6 +107,7 @@ public final class Settings {
     flushAtExit = options.flushAtExit;
     warnUnseen = requireNonNullElse(options.warnUnseen, flag(options, "WARN_UNSEEN", true));
     onCall = options.onCall;
+    telemetry = options.telemetry;
     onConnectivity = options.onConnectivity;
   }
 

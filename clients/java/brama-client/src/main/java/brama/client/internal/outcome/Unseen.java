@@ -37,7 +37,7 @@ public final class Unseen {
   private static String explain(Results kind) {
     String hint =
         switch (kind) {
-          case STREAM -> "Read it to its end inside the guarded call";
+          case STREAM -> "Guard it with stream(), read it inside the guarded call";
           case QUERY -> "Run the query inside the guarded call";
           default -> "Guard a CompletionStage of its end";
         };

@@ -110,6 +110,10 @@ public final class ClientRuntime {
     if ((connected || feeds.stream().anyMatch(feed -> now >= feed.offlineAt))
         && !Objects.equals(online, connected)) {
       online = connected;
+      var telemetry = settings.telemetry;
+      if (telemetry != null) {
+        log.tell("OpenTelemetry", () -> telemetry.onConnectivity(connected));
+      }
       log.tell("onConnectivity", () -> settings.onConnectivity.accept(connected));
     }
     long missed = threads.takeMissed();

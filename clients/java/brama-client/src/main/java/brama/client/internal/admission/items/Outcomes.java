@@ -60,6 +60,11 @@ public final class Outcomes {
     /** Whether the item takes no further outcome. */
     public boolean complete;
 
+    // The field `streams` of the item. The totals count a stream at its end, not at its first item.
+    public long firstItems;
+    public long completed;
+    public long broken;
+
     @Nullable Cause failure;
 
     /** The class whose rule counts the failures, or "" for the general rule. Null without any. */
@@ -121,6 +126,11 @@ public final class Outcomes {
       Json statuses = Json.of();
       clientErrors.forEach((status, count) -> statuses.put(status.toString(), count));
       json.put("client_errors", clientErrors.isEmpty() ? null : statuses);
+      if (firstItems + completed + broken > 0) {
+        json.put(
+            "streams",
+            Json.of("first_items", firstItems, "completed", completed).put("broken", broken));
+      }
       json.put("permit_id", permit.isEmpty() ? null : permit);
       // The generation is negative for calls that were admitted before the client knew one.
       return json.put("generation", generation < 0 ? null : generation);
@@ -149,7 +159,10 @@ public final class Outcomes {
 
   public Tally sumOfOld() {
     var sum = new Tally();
-    totals.forEach(item -> sum.addAll(item.summary));
+    for (Item item : totals) {
+      sum.addAll(item.summary);
+      sum.successes += item.completed - item.firstItems;
+    }
     return sum;
   }
 
@@ -191,6 +204,8 @@ public final class Outcomes {
         old.facts.addAll(item.facts, old.results);
         item.clientErrors.forEach(old::addClientErrors);
         old.hasSlow |= item.hasSlow;
+        old.firstItems += item.firstItems;
+        old.broken += item.broken;
         old.failure = item.failure != null ? item.failure : old.failure;
         waiting.remove();
       }
@@ -225,7 +240,8 @@ public final class Outcomes {
       // All but the carrier get an empty `sample`, so that no call counts twice for the rate.
       Item calls =
           !report.rates() || item.generation <= 0 ? null : item == carrier ? sample : new Item();
-      taken.add(new Taken(item.encode(report, calls), item.began, item.summary.size()));
+      long size = item.summary.size() + item.completed;
+      taken.add(new Taken(item.encode(report, calls), item.began, size));
     }
     return taken;
   }

@@ -1,6 +1,7 @@
 package brama.client.internal.admission.rejection;
 
 import brama.client.internal.admission.view.View;
+import brama.client.internal.base.Json;
 
 /** The cause of a rejection. docs/operate/rejected.md says what an operator can do about each. */
 public enum RejectionKind {
@@ -27,12 +28,12 @@ public enum RejectionKind {
     return this == OPEN || this == HALF_OPEN;
   }
 
-  /**
-   * Quotes no failure, which can be private. The cluster itself writes the reason of a shedding.
-   */
-  public String explain(View view) {
-    return this == SHEDDING
-        ? view.json.object("shedding").text("reason", explanation)
-        : explanation;
+  /** Quotes no failure, which can be private. The cluster itself writes the texts that vary. */
+  public String explain(View view, Json suspension) {
+    return switch (this) {
+      case SHEDDING -> view.json.object("shedding").text("reason", explanation);
+      case SUSPENDED -> suspension.text("message", explanation);
+      default -> explanation;
+    };
   }
 }

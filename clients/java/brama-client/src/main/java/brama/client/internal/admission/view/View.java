@@ -134,6 +134,9 @@ public final class View implements ClassRules {
   /** Whether the circuit is in a stop. */
   public final boolean down;
 
+  /** Whether the node wants the first item of a stream as a success. */
+  public final boolean firstItems;
+
   /** The fraction of the calls that is admitted during shedding, or -1 without shedding. */
   private final double shedShare;
 
@@ -159,6 +162,7 @@ public final class View implements ClassRules {
     shedShare = json.has("shedding") ? json.object("shedding").number("share", 0) : -1;
     limited = json.has("limit");
     down = json.object("rejection").is("down");
+    firstItems = json.object("report").is("first_items");
     rampFrom = now - Clock.millis(json.object("ramp"), "elapsed_ms", 0);
     rampTime = Clock.millis(json.object("ramp"), "total_ms", 0);
     // The view that a standalone client makes for a mode has no rules either.
