@@ -8,79 +8,140 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// After this time, a response is a success as soon as its caller does not wait for the body. So a
-// stream, a long download and a body that nobody closes do not keep their calls running.
-const bodyWaitLimit = time.Second
+// A body that nobody reads for this long ends its call as a success, because its caller may never
+// close it. A reader that has begun gets longer, unless the circuit needs the call to recover.
+const unreadLimit, idleLimit = time.Second, 30 * time.Second
 
-// A download is the body of a response. It ends the call, unless the head has done so.
+// A download is the body of a response, as a stream whose items are the results of Read. It ends
+// the call, unless the headers have done so.
 type download struct {
 	io.ReadCloser
-	// cancel ends the context of Settings.Timeout, which also limits the body.
-	cancel func()
+	shared     *sharedCircuit
+	receivedAt base.Instant
 
-	mu            sync.Mutex
-	call          Call
-	timer         *time.Timer
-	reading, late bool
+	mu   sync.Mutex
+	call Call
+	// idle is nil if the headers have ended the call.
+	idle *time.Timer
+	// How much of the limit for the first item the headers have taken.
+	spent     time.Duration
+	isReading bool
 }
 
-// newDownload takes the call over.
-func newDownload(body io.ReadCloser, call *Call, cancel func()) *download {
-	d := &download{ReadCloser: body, cancel: cancel, call: *call}
-	if call.circuit != nil {
-		// Only the time until the head can make a call slow.
-		call.circuit.gate.StopTiming(&call.ticket)
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		call.circuit, d.timer = nil, time.AfterFunc(bodyWaitLimit, func() {
-			d.endIf(nil, func() bool {
-				d.late = true
-				return !d.reading
-			})
-		})
+// expectBody reports whether the response has a body, and keeps the call's context alive for it.
+func (c *Call) expectBody(response *http.Response) bool {
+	hasBody := response.Body != nil && response.Body != http.NoBody && response.StatusCode != http.StatusSwitchingProtocols
+	if c.limit != nil {
+		c.limit.hasBody = hasBody
 	}
-	return d
+	return hasBody
+}
+
+// followBody hands the call over to the body of the response. It follows expectBody.
+func (c *Call) followBody(response *http.Response) {
+	if !c.limit.stop() {
+		c.Ignore() // The limit replaces this outcome with its timeout.
+	}
+	circuit := c.circuit
+	if circuit == nil && c.limit == nil {
+		return
+	}
+	d := &download{ReadCloser: response.Body, receivedAt: base.Now()}
+	if c.limit != nil && c.limit.wait > 0 && !c.ticket.HasItem() {
+		d.spent = d.receivedAt.Since(c.ticket.AdmittedAt)
+	} else if circuit != nil && circuit.limits.wait > 0 && (c.limit == nil || c.limit.wait == 0) {
+		c.limitBody(response.Body, circuit.limits.wait)
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.call, c.circuit, response.Body = *c, nil, d; circuit != nil {
+		circuit.gate.Pause(&d.call.ticket)
+		d.shared, d.idle = circuit.shared, time.AfterFunc(unreadLimit, d.endIfIdle)
+		d.shared.unread.Store(d)
+	}
+}
+
+// endUnreadBefore precedes the failure of a call that was admitted at this time. Otherwise the
+// successes of a caller that ignores bodies would count late, and its failures look consecutive.
+func (s *sharedCircuit) endUnreadBefore(admittedAt base.Instant) {
+	if d := s.unread.Load(); d != nil && d.receivedAt <= admittedAt {
+		d.endIfIdle()
+	}
 }
 
 func (d *download) Read(buffer []byte) (int, error) {
 	d.mu.Lock()
-	d.reading = true
+	if d.isReading = true; d.call.circuit != nil {
+		d.idle.Stop()
+		d.shared.unread.CompareAndSwap(d, nil)
+	}
+	isLate := d.call.await(d.spent)
 	d.mu.Unlock()
 	count, err := d.ReadCloser.Read(buffer)
-	cause := err
-	if err == io.EOF {
-		cause = nil
+	err = d.call.limit.explain(err)
+
+	d.mu.Lock()
+	if d.isReading = false; count > 0 {
+		d.spent = 0
 	}
-	d.endIf(cause, func() bool {
-		if d.reading = false; count > 0 && d.call.circuit != nil {
-			d.call.circuit.gate.NoteDelivery(&d.call.ticket)
+	if circuit := d.call.circuit; circuit != nil {
+		// A body that is complete with its first read is an ordinary call.
+		if count > 0 && err != io.EOF && err != ErrStreamTimeout {
+			circuit.gate.Item(&d.call.ticket)
 		}
-		return err != nil || d.late
-	})
+		if d.call.ticket.AwaitsFlow() {
+			d.idle.Reset(unreadLimit)
+		} else {
+			d.idle.Reset(idleLimit)
+		}
+	}
+	call := d.takeIf(err != nil)
+	if d.mu.Unlock(); err == io.EOF {
+		call.Done(nil)
+	} else {
+		call.endAfterWait(err, isLate)
+	}
 	if err != nil {
-		d.cancel()
+		d.call.limit.release()
 	}
 	return count, err
 }
 
 func (d *download) Close() error {
-	defer d.cancel()
-	d.endIf(nil, func() bool { return true })
+	defer d.call.limit.release()
+	d.mu.Lock()
+	isUnanswered := d.isReading && !d.call.ticket.HasItem()
+	call := d.takeIf(true)
+	if d.mu.Unlock(); isUnanswered {
+		call.Ignore()
+	}
+	call.Done(nil)
 	return d.ReadCloser.Close()
 }
 
-// endIf runs ends with the lock held. The hooks of the program run without it.
-func (d *download) endIf(err error, ends func() bool) {
-	var call Call
+func (d *download) endIfIdle() {
 	d.mu.Lock()
-	if ends() && d.call.circuit != nil {
-		call, d.call = d.call, Call{}
-		d.timer.Stop()
-	}
+	call := d.takeIf(!d.isReading)
 	d.mu.Unlock()
-	call.Done(err)
+	call.Done(nil)
+}
+
+// takeIf needs the lock, and returns the call to end, or an empty one. The caller ends it without
+// the lock, because that runs the hooks of the program.
+func (d *download) takeIf(ends bool) (call Call) {
+	if circuit := d.call.circuit; ends && circuit != nil {
+		if !d.call.ticket.HasItem() {
+			circuit.gate.Await(&d.call.ticket)
+		}
+		call, d.call.circuit = d.call, nil
+		d.idle.Stop()
+		d.shared.unread.CompareAndSwap(d, nil)
+	}
+	return call
 }
 
 // An upload is the body of a request. It notes an error of the caller's reader.

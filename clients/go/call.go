@@ -4,11 +4,8 @@ import (
 	"context"
 	"net/http"
 	"reflect"
-	"sync"
-	"time"
 
 	"brama.example/brama.git/clients/go/internal/admission"
-	"brama.example/brama.git/clients/go/internal/base"
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
@@ -16,10 +13,11 @@ import (
 // the error is a [*RejectedError], or that of ctx if ctx ends before the call begins.
 //
 // work gets [Call.Context], and [Call.Done] says how its error counts. A panic is a failure, and
-// passes through. The call ends when work returns, so read a stream inside work.
+// passes through. The call ends when work returns. For a stream, use [Stream] or [ExecuteStream].
 //
-// A returned response of net/http, or of a library such as resty, counts as with a [Transport]. A
-// returned query that has not run is ignored.
+// A returned response of net/http, or of a library such as resty, counts as with a [Transport]. The
+// call of an [*http.Response] ends with its body, so close that. A returned query that has not run
+// is ignored.
 func Execute[T any](ctx context.Context, circuit *Circuit, work func(context.Context) (T, error)) (T, error) {
 	return ExecuteWithFallback(ctx, circuit, work, nil)
 }
@@ -32,7 +30,7 @@ func ExecuteWithFallback[T any](
 ) (result T, err error) {
 	var call Call
 	circuit = circuit.current()
-	if err := call.begin(ctx, circuit); err != nil {
+	if err := call.begin(ctx, circuit, limits{whole: circuit.limits.whole}); err != nil {
 		if rejection, ok := err.(*RejectedError); ok {
 			if fallback != nil {
 				result, err = fallback(ctx, rejection)
@@ -72,12 +70,17 @@ func (c *Circuit) Do(ctx context.Context, work func(context.Context) error) erro
 // probe. After 30 s or a quarter of their time, eight of them pass. The others wait for at most
 // their whole time, or for 2 minutes without a limit.
 func (c *Circuit) Allow(ctx context.Context) (call Call, err error) {
+	err = c.allow(ctx, &call, limits{whole: c.limits.whole})
+	return call, err
+}
+
+func (c *Circuit) allow(ctx context.Context, call *Call, within limits) error {
 	c = c.current()
-	err = call.begin(ctx, c)
+	err := call.begin(ctx, c, within)
 	if rejection, ok := err.(*RejectedError); ok {
 		c.noteUnanswered(rejection, &call.ticket)
 	}
-	return call, err
+	return err
 }
 
 // noteUnanswered follows a rejection that no fallback has answered with a value.
@@ -93,53 +96,29 @@ type Call struct {
 	circuit *Circuit // nil after the end.
 	ctx     context.Context
 	ticket  admission.Ticket
-	limit   *callLimit // nil without Settings.Timeout.
+	limit   *callLimit // nil without a timeout.
 }
 
-// A callLimit counts a call at its timeout, also if the call does not obey its context.
-type callLimit struct {
-	cancel   context.CancelFunc
-	stop     func() bool
-	expireAt base.Instant
-	once     sync.Once
-	counted  outcome.Kind
-}
-
-func (c *Call) begin(ctx context.Context, circuit *Circuit) (err error) {
+func (c *Call) begin(ctx context.Context, circuit *Circuit, within limits) (err error) {
 	if err = ctx.Err(); err != nil {
 		return err
 	}
-	if err = circuit.gate.Admit(ctx, &c.ticket, circuit.timeout); err != nil {
-		if _, isRejection := err.(*RejectedError); isRejection {
-			circuit.afterCall(outcome.Rejected, 0)
+	if err = circuit.gate.Admit(ctx, &c.ticket, within.first()); err != nil {
+		if rejection, ok := err.(*RejectedError); ok {
+			circuit.afterCall(ctx, outcome.Rejected, 0, rejection)
 		}
 		return err
 	}
-	c.start(ctx, circuit)
+	c.start(ctx, circuit, within)
 	return nil
 }
 
 // start follows the admission.
-func (c *Call) start(ctx context.Context, circuit *Circuit) {
+func (c *Call) start(ctx context.Context, circuit *Circuit, within limits) {
 	c.circuit, c.ctx = circuit, c.ticket.Context(ctx)
-	if circuit.timeout > 0 {
-		c.startLimit()
+	if within != (limits{}) {
+		c.startLimit(within)
 	}
-}
-
-func (c *Call) startLimit() {
-	circuit, t := c.circuit, c.ticket
-	limit := &callLimit{expireAt: base.Now().Add(circuit.timeout)}
-	c.ctx, limit.cancel = context.WithTimeout(c.ctx, circuit.timeout)
-	ctx := c.ctx
-	timer := time.AfterFunc(circuit.timeout, func() {
-		if !outcome.IsCancelled(ctx) {
-			limit.once.Do(func() {
-				limit.counted = circuit.gate.End(&t, circuit.classifier.TimedOut("no result within", circuit.timeout))
-			})
-		}
-	})
-	c.limit, limit.stop = limit, timer.Stop
 }
 
 // Context is the context for the work of the call. It has the deadline of [Settings.Timeout], and
@@ -149,9 +128,20 @@ func (c *Call) startLimit() {
 // failed, or when the cluster stops the fleet.
 func (c *Call) Context() context.Context { return c.ctx }
 
+// Item says that the call is a stream and has received an item. Call it for each item, and end the
+// call as usual. The first item is the dependency's answer: see docs/guide/streams.md. The client
+// cannot tell when such a call is waiting, so [Settings.StreamTimeout] does not apply to it.
+func (c *Call) Item() {
+	if c.circuit != nil && c.limit.stop() {
+		c.circuit.gate.Item(&c.ticket)
+	} else if c.circuit != nil {
+		c.Ignore() // The limit replaces this outcome with its timeout.
+	}
+}
+
 // Done ends the call with its error. The first of these rules that applies decides:
 //
-//   - A call that has passed [Settings.Timeout] is a failure of the class timeout.
+//   - A call that has passed [Settings.Timeout] without an item is a failure of the class timeout.
 //   - A call with an error is ignored if its caller has cancelled it: see [Config.DropLimit]. So
 //     do not cancel the context of Allow before Done. A passed deadline is no cancellation.
 //   - It is ignored if the error is the rejection of another circuit, or if IsExcluded says so.
@@ -173,7 +163,7 @@ func (c *Call) Done(err error) {
 	} else {
 		// This saves most calls a copy of their outcome.
 		c.circuit = nil
-		circuit.afterCall(circuit.gate.End(&c.ticket, outcome.Outcome{Kind: outcome.Succeeded}), c.ticket.AdmittedAt)
+		circuit.afterCall(c.ctx, circuit.gate.End(&c.ticket, outcome.Outcome{Kind: outcome.Succeeded}), c.ticket.AdmittedAt, nil)
 	}
 }
 
@@ -202,18 +192,12 @@ func (c *Call) end(o outcome.Outcome) {
 	if circuit == nil {
 		return
 	}
-	if c.circuit = nil; c.limit == nil {
-		circuit.afterCall(circuit.gate.End(&c.ticket, o), c.ticket.AdmittedAt)
-		return
+	if c.circuit = nil; o.Kind == outcome.Failed {
+		circuit.shared.endUnreadBefore(c.ticket.AdmittedAt)
 	}
-	limit := c.limit
-	limit.stop()
-	limit.once.Do(func() {
-		if base.Now() >= limit.expireAt && !outcome.IsCancelled(c.ctx) {
-			o = circuit.classifier.TimedOut("no result within", circuit.timeout)
-		}
-		limit.counted = circuit.gate.End(&c.ticket, o)
-	})
-	limit.cancel()
-	circuit.afterCall(limit.counted, c.ticket.AdmittedAt)
+	if c.limit == nil {
+		circuit.afterCall(c.ctx, circuit.gate.End(&c.ticket, o), c.ticket.AdmittedAt, nil)
+	} else {
+		circuit.afterCall(c.ctx, c.limit.end(&c.ticket, o), c.ticket.AdmittedAt, nil)
+	}
 }

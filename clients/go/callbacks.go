@@ -53,26 +53,50 @@ const (
 
 var outcomeNames = [...]Outcome{outcome.Succeeded: OutcomeSuccess, outcome.Failed: OutcomeFailure, outcome.Ignored: OutcomeIgnored, outcome.Rejected: OutcomeRejected}
 
+// An Observer follows the calls and the connectivity of a client, for metrics and traces. Its
+// methods run like [Config.OnCall] and [Config.OnConnectivity].
+type Observer interface {
+	// ObserveCall gets the context of the call, which can have ended. rejection is nil unless the
+	// circuit has rejected the call.
+	ObserveCall(ctx context.Context, circuit *Circuit, outcome Outcome, duration time.Duration, rejection *RejectedError)
+	ObserveConnectivity(online bool)
+}
+
+func (c *Client) onConnectivity(online bool) {
+	if observer := c.config.Observer; observer != nil {
+		c.callbacks.Put(func() { observer.ObserveConnectivity(online) })
+	}
+	if callback := c.config.OnConnectivity; callback != nil {
+		c.callbacks.Put(func() { callback(online) })
+	}
+}
+
 // afterCall follows each outcome that was counted. No lock may be held.
-func (c *Circuit) afterCall(counted outcome.Kind, admittedAt base.Instant) {
+func (c *Circuit) afterCall(ctx context.Context, counted outcome.Kind, admittedAt base.Instant, rejection *RejectedError) {
 	client := c.client
 	if !client.config.Standalone && client.runtime.IsAlone() {
 		client.runtime.DropAfterClose(c.gate)
 	} else if c.gate.IsForgotten() {
 		client.runtime.ReportForgotten(c.gate)
 	}
-	if client.config.OnCall != nil {
-		c.onCall(counted, admittedAt)
+	if client.config.OnCall != nil || client.config.Observer != nil {
+		c.onCall(ctx, counted, admittedAt, rejection)
 	}
 }
 
-func (c *Circuit) onCall(counted outcome.Kind, admittedAt base.Instant) {
+func (c *Circuit) onCall(ctx context.Context, counted outcome.Kind, admittedAt base.Instant, rejection *RejectedError) {
 	var duration time.Duration
-	if counted != outcome.Rejected {
+	if rejection == nil {
 		duration = base.Now().Since(admittedAt)
 	}
 	defer c.client.log.LogPanic()
-	c.client.config.OnCall(cmp.Or(c.handle, c), outcomeNames[counted], duration)
+	config, circuit := &c.client.config, cmp.Or(c.handle, c)
+	if config.Observer != nil {
+		config.Observer.ObserveCall(ctx, circuit, outcomeNames[counted], duration, rejection)
+	}
+	if config.OnCall != nil {
+		config.OnCall(circuit, outcomeNames[counted], duration)
+	}
 }
 
 // A listener is a Settings.OnStateChange.

@@ -48,8 +48,14 @@ type Settings struct {
 	Classify, Reason func(err error) string
 
 	// Timeout ends the context of each call, so long after its admission. The call is then a
-	// failure of the class timeout, whatever it returns. The default is no limit.
+	// failure of the class timeout, whatever it returns, unless it has had an item or has returned
+	// a body: those count by how they end. [Stream] has its own rule. The default is no limit.
 	Timeout time.Duration
+	// StreamTimeout is the longest wait for the first or the next item of a [Stream] or a response's
+	// body, and for the first item of [ExecuteStream]. The reader's own time does not count. The
+	// stream then ends with [ErrStreamTimeout], as a failure of the class timeout. The default is
+	// no limit.
+	StreamTimeout time.Duration
 	// DropLimit goes before that of [Config]. It can be Off.
 	DropLimit time.Duration
 
@@ -63,7 +69,7 @@ type Circuit struct {
 	client     *Client
 	gate       *admission.Gate
 	shared     *sharedCircuit
-	timeout    time.Duration
+	limits     limits
 	classifier outcome.Classifier
 	// After the client has forgotten the name, a successor has its new gate. The handle of a
 	// successor is the circuit that the program has.
@@ -81,8 +87,9 @@ func (c *Client) Circuit(settings Settings) (*Circuit, error) {
 	if !isName(circuit.Identifier) || (circuit.Scope != "" && !isName(circuit.Scope)) {
 		return nil, base.ConfigError("name and scope of %.300q need 1 to 255 bytes without control characters", circuit.Joined())
 	}
-	if !isLimit(settings.Timeout) || !isLimit(settings.DropLimit) {
-		return nil, base.ConfigError("Timeout and DropLimit must be at least 1ms, not %v and %v", settings.Timeout, settings.DropLimit)
+	if !isLimit(settings.Timeout) || !isLimit(settings.StreamTimeout) || !isLimit(settings.DropLimit) {
+		return nil, base.ConfigError("Timeout, StreamTimeout and DropLimit must be at least 1ms, not %v, %v and %v",
+			settings.Timeout, settings.StreamTimeout, settings.DropLimit)
 	}
 	if settings.KeepPolicy && settings.FollowDeployment {
 		return nil, base.ConfigError("set only one of KeepPolicy and FollowDeployment")
@@ -98,7 +105,7 @@ func (c *Client) Circuit(settings Settings) (*Circuit, error) {
 		c.warnOfIgnoredOptions(circuit, clusterOnly)
 	}
 	return &Circuit{
-		client: c, gate: shared.gate, shared: shared, timeout: max(settings.Timeout, 0),
+		client: c, gate: shared.gate, shared: shared, limits: limits{max(settings.Timeout, 0), max(settings.StreamTimeout, 0)},
 		classifier: outcome.Classifier{
 			Settings: c.settings, Log: c.log, Circuit: circuit,
 			IsSuccessful: settings.IsSuccessful, IsExcluded: settings.IsExcluded,

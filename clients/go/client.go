@@ -45,7 +45,7 @@ func NewClient(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !c.config.Standalone && c.config.OnConnectivity != nil {
+	if !c.config.Standalone && (c.config.OnConnectivity != nil || c.config.Observer != nil) {
 		c.startCallbacks()
 	}
 	c.runtime.Start()
@@ -76,8 +76,8 @@ func assembleClient(config Config) (*Client, error) {
 			return nil, err
 		}
 	}
-	if callback := config.OnConnectivity; callback != nil {
-		options.OnConnectivity = func(online bool) { c.callbacks.Put(func() { callback(online) }) }
+	if config.OnConnectivity != nil || config.Observer != nil {
+		options.OnConnectivity = c.onConnectivity
 	}
 	c.runtime, c.unseen = session.NewRuntime(options), outcome.NewUnseen(c.log, config.WarnUnseen != Off)
 	return c, nil

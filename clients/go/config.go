@@ -75,6 +75,9 @@ type Config struct {
 	// OnConnectivity follows the first connection, each change to OnUnreachable, and each return.
 	// It runs in the background, in order with all calls of OnStateChange.
 	OnConnectivity func(online bool)
+	// Observer is told the same as these two functions, and more. The module bramaotel has one for
+	// OpenTelemetry.
+	Observer Observer
 
 	// WarnUnseen can be Off (BRAMA_WARN_UNSEEN=false). Otherwise the log has one warning for each
 	// type of a stream or a lazy query that [Execute] returns, because the client cannot see its end.

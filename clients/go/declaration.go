@@ -18,6 +18,8 @@ type sharedCircuit struct {
 	gate      *admission.Gate
 	results   outcome.CheckedTypes
 	redirects redirects
+	// The latest body that nobody has read or closed yet, or nil.
+	unread atomic.Pointer[download]
 	// The value of Client.added at the last use.
 	usedAt atomic.Uint64
 

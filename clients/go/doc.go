@@ -1,7 +1,7 @@
 // Package brama is a circuit breaker that all processes of a service share, through a Brama
 // cluster.
 //
-// A program has one [Client], and declares a [Circuit] for each dependency. [Execute],
+// A program has one [Client], and declares a [Circuit] for each dependency. [Execute], [Stream],
 // [Circuit.Allow] and [Transport] guard its calls. Closed and open circuits decide in the process,
 // without a request, and trouble with the cluster never fails a guarded call.
 //

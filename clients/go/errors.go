@@ -2,6 +2,7 @@ package brama
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"reflect"
@@ -26,6 +27,9 @@ var (
 	ErrClosed = base.ErrClosed
 	// ErrDropped says that the client has given up outcomes. Its log has the cause.
 	ErrDropped = base.ErrDropped
+	// ErrStreamTimeout ends a stream whose first or next item has not come in time: see
+	// [Settings.StreamTimeout]. It matches [context.DeadlineExceeded].
+	ErrStreamTimeout = fmt.Errorf("brama: the stream has sent no item in time: %w", context.DeadlineExceeded)
 )
 
 // A RejectedError says that a circuit did not admit a call, so the call was not made. Several
@@ -37,14 +41,17 @@ type RejectedError struct {
 	// Reason is mostly the last failure. It can come from another program, so Error leaves it out.
 	Reason string
 	Cause  Cause
+	// SheddingCause says why the circuit sheds calls. It is empty unless Cause is CauseShedding,
+	// and with nodes before 0.15.0.
+	SheddingCause SheddingCause
 
 	retry admission.RetryHint
-	// shedding is what the cluster says about its shedding.
-	shedding string
+	// message is the cluster's own explanation, or "".
+	message string
 }
 
 func newRejectedError(r admission.Rejection) error {
-	return &RejectedError{r.Circuit.Identifier, r.Circuit.Scope, State(r.State), r.Reason, Cause(r.Cause), r.Retry, r.Shedding}
+	return &RejectedError{r.Circuit.Identifier, r.Circuit.Scope, State(r.State), r.Reason, Cause(r.Cause), SheddingCause(r.SheddingCause), r.Retry, r.Message}
 }
 
 // A Cause says what has stopped a call: see docs/operate/rejected.md.
@@ -63,10 +70,21 @@ const (
 	CauseUnanswered Cause = "unanswered"
 )
 
+// A SheddingCause says why an adaptive circuit admits only some calls.
+type SheddingCause string
+
+// The values of [RejectedError.SheddingCause].
+const (
+	SheddingOutage   SheddingCause = "outage"   // The dependency is down.
+	SheddingOverload SheddingCause = "overload" // It cannot take all calls.
+	SheddingQuota    SheddingCause = "quota"    // It throttles calls, as with the status 429.
+	SheddingYielding SheddingCause = "yielding" // Other services have priority over this one.
+)
+
 func (e *RejectedError) Error() string {
 	why := ""
 	if e.Cause != CauseOpen && e.Cause != CauseHalfOpen {
-		why = admission.Rejection{Cause: admission.Cause(e.Cause), Shedding: e.shedding}.Explanation()
+		why = admission.Rejection{Cause: admission.Cause(e.Cause), Message: e.message}.Explanation()
 	}
 	cause := cmp.Or(e.Cause, Cause(e.State))
 	return fmt.Sprintf("brama: the circuit %s (%s) rejected the call%s", base.Name{Scope: e.Scope, Identifier: e.Circuit}, cause, why)

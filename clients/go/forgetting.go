@@ -39,7 +39,7 @@ func (c *Circuit) revive(forgotten *sharedCircuit) *Circuit {
 		shared.gate.Declare(declared.registration)
 	}
 	shared.mu.Unlock()
-	next := &Circuit{client: c.client, handle: c, shared: shared, gate: shared.gate, timeout: c.timeout, classifier: c.classifier}
+	next := &Circuit{client: c.client, handle: c, shared: shared, gate: shared.gate, limits: c.limits, classifier: c.classifier}
 	c.successor.Store(next)
 	return next
 }

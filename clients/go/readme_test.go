@@ -44,8 +44,8 @@ func TestTheReadmeWorksAfterAnInstallation(t *testing.T) {
 	must(t, err)
 	blocks := func(language string) (texts []string) {
 		for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllSubmatch(readme, -1) {
-			// The module in integration/ runs the examples that need other libraries.
-			if text := string(match[1]); !regexp.MustCompile(`(grpc|attribute|sql)\.`).MatchString(text) {
+			// The module in integration/ runs the recipes, most of which need other libraries.
+			if text := string(match[1]); !regexp.MustCompile(`(grpc|attribute|bramaotel|sql)\.|^func unavailable`).MatchString(text) {
 				texts = append(texts, text)
 			}
 		}

@@ -61,7 +61,8 @@ func (c *Call) noteRedirect(request *http.Request, response *http.Response) {
 func (c *Circuit) allowRequest(request *http.Request) (call Call, err error) {
 	ctx := request.Context()
 	if request.Response == nil || request.Response.Request == nil {
-		return c.Allow(ctx)
+		err = c.allow(ctx, &call, c.limits)
+		return call, err
 	}
 	c = c.current()
 	passed, _ := request.Response.Request.Context().Value(redirectKey{}).(redirect)
@@ -71,9 +72,10 @@ func (c *Circuit) allowRequest(request *http.Request) (call Call, err error) {
 		r.mu.Unlock()
 	}
 	if passed.gate != c.gate || passed.ticket == nil {
-		return c.Allow(ctx)
+		err = c.allow(ctx, &call, c.limits)
+		return call, err
 	}
-	c.gate.AdmitAfter(ctx, &call.ticket, passed.ticket, c.timeout)
-	call.start(ctx, c)
+	c.gate.AdmitAfter(ctx, &call.ticket, passed.ticket, c.limits.first())
+	call.start(ctx, c, c.limits)
 	return call, nil
 }

@@ -2,6 +2,7 @@ package brama
 
 import (
 	"net/http"
+	"reflect"
 	"strconv"
 
 	"brama.example/brama.git/clients/go/internal/outcome"
@@ -16,7 +17,11 @@ func (c *Call) endWithResult(result any) {
 	if isUnrun {
 		c.end(outcome.Outcome{Kind: outcome.Ignored, IsUnrun: true})
 	} else if response != nil {
-		c.judge(response, nil)
+		// A library that wraps the response has mostly read its body. One in memory cannot fail.
+		hasBody := result == any(response) && reflect.TypeOf(response.Body) != memoryBody && c.expectBody(response)
+		if c.judge(response, nil); hasBody {
+			c.followBody(response)
+		}
 	}
 	c.Done(nil)
 }

@@ -2,7 +2,6 @@ package brama
 
 import (
 	"net/http"
-	"strings"
 
 	"brama.example/brama.git/clients/go/internal/base"
 )
@@ -10,9 +9,9 @@ import (
 // Transport is an [http.RoundTripper] that guards each request. The caller gets each response,
 // also one that counts as a failure.
 //
-// A call ends when the body of its response ends, fails or is closed. After a second, it ends as
-// soon as the caller does not wait for the body. A failed response and a stream of server-sent
-// events end their calls with the head.
+// The body of a response is a stream: its first bytes are the dependency's answer, and the call
+// ends when it ends, fails or is closed. A body that nobody reads within a second is a success. A
+// failed response ends its call with the headers.
 //
 // A redirect and the request that follows it to the same circuit are one call. A rejection by
 // `brama proxy` is ignored.
@@ -58,6 +57,7 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 		if traced.isOwnFault(call.ctx, err, call.circuit.gate.SawSuccess(&call.ticket)) {
 			call.Ignore()
 		}
+		err = call.limit.explain(err)
 		call.Done(err)
 		return response, err
 	}
@@ -68,22 +68,16 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 	return response, nil
 }
 
-// follow ends the call with the head of the response, or leaves that to the body.
+// follow ends the call with the headers of the response, or leaves that to the body.
 func (t *Transport) follow(call *Call, request *http.Request, response *http.Response) {
-	hasBody := response.Body != nil && response.Body != http.NoBody && response.StatusCode != http.StatusSwitchingProtocols
-	isLimited, cancel := call.limit != nil, func() {}
-	if hasBody && isLimited {
-		cancel, call.limit.cancel = call.limit.cancel, cancel
-	}
+	hasBody := call.expectBody(response)
 	if call.judge(response, t.IsFailure); call.circuit != nil {
 		call.noteRedirect(request, response)
 	}
-	if !hasBody || strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") {
-		call.Done(nil)
+	if hasBody {
+		call.followBody(response)
 	}
-	if hasBody && (isLimited || call.circuit != nil) {
-		response.Body = newDownload(response.Body, call, cancel)
-	}
+	call.Done(nil)
 }
 
 // CloseIdleConnections is that of Base, for [http.Client.CloseIdleConnections].

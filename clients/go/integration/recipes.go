@@ -6,28 +6,25 @@ import (
 	"context"
 	"database/sql"
 	"errors"
+	"iter"
+	"log/slog"
 	"math"
 	"net/http"
 	"strconv"
 	"strings"
-	"time"
 
 	brama "brama.example/brama.git/clients/go"
-	"go.opentelemetry.io/otel/attribute"
-	"go.opentelemetry.io/otel/metric"
-	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/grpc"
+	health "google.golang.org/grpc/health/grpc_health_v1"
 )
 
 // These are the recipes of the README.
 
-func unavailable(w http.ResponseWriter, request *http.Request, err error) bool {
+func unavailable(w http.ResponseWriter, err error) bool {
 	rejected, ok := errors.AsType[*brama.RejectedError](err)
 	if !ok {
 		return false
 	}
-	trace.SpanFromContext(request.Context()).SetAttributes(
-		attribute.String("brama.circuit", rejected.Circuit), attribute.String("brama.rejection.cause", string(rejected.Cause)))
 	if wait, ok := rejected.RetryAfter(); ok {
 		w.Header().Set("Retry-After", strconv.Itoa(int(math.Ceil(wait.Seconds()))))
 	}
@@ -44,18 +41,17 @@ func guard(circuit *brama.Circuit) grpc.UnaryClientInterceptor {
 	}
 }
 
-func withMetrics(config brama.Config, meter metric.Meter) (brama.Config, error) {
-	calls, err1 := meter.Float64Histogram("brama.call.duration", metric.WithUnit("s"),
-		metric.WithExplicitBucketBoundaries(0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10))
-	connected, err2 := meter.Int64Gauge("brama.online")
-	config.OnCall = func(circuit *brama.Circuit, outcome brama.Outcome, duration time.Duration) {
-		calls.Record(context.Background(), duration.Seconds(), metric.WithAttributes(attribute.String("circuit", circuit.Name()),
-			attribute.String("scope", circuit.Scope()), attribute.String("outcome", string(outcome))))
+func watch(ctx context.Context, circuit *brama.Circuit, conn *grpc.ClientConn) error {
+	updates := brama.Stream(ctx, circuit, func(ctx context.Context) iter.Seq2[*health.HealthCheckResponse, error] {
+		return brama.Receive(health.NewHealthClient(conn).Watch(ctx, &health.HealthCheckRequest{}))
+	})
+	for update, err := range updates {
+		if err != nil {
+			return err // a rejection, ErrStreamTimeout, or the stream's own error
+		}
+		slog.Debug("health", "status", update.Status)
 	}
-	config.OnConnectivity = func(online bool) {
-		connected.Record(context.Background(), map[bool]int64{true: 1}[online])
-	}
-	return config, errors.Join(err1, err2)
+	return nil
 }
 
 func isExpected(err error) bool { // for Settings.IsExcluded. For a cache, add redis.Nil.

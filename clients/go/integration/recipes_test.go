@@ -4,14 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"log/slog"
-	"maps"
 	"net"
 	"net/http/httptest"
 	"os"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -19,10 +15,6 @@ import (
 
 	brama "brama.example/brama.git/clients/go"
 	"brama.example/brama.git/clients/go/bramatest"
-	"go.opentelemetry.io/otel/attribute"
-	sdk "go.opentelemetry.io/otel/sdk/metric"
-	"go.opentelemetry.io/otel/sdk/metric/metricdata"
-	tracing "go.opentelemetry.io/otel/sdk/trace"
 	"google.golang.org/genproto/googleapis/rpc/code"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -138,75 +130,13 @@ func TestCancellationsAndMistakesOfGRPCCallersAreIgnored(t *testing.T) {
 	}
 }
 
-func TestOpenTelemetryGetsTheCallsAndTheConnectivity(t *testing.T) {
-	// This node resets each connection.
-	node, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
-	defer node.Close()
-	go func() {
-		for conn, err := node.Accept(); err == nil; conn, err = node.Accept() {
-			conn.Close()
-		}
-	}()
-	reader := sdk.NewManualReader()
-	config, err := withMetrics(brama.Config{
-		Endpoints: []string{node.Addr().String()}, UnreachableAfter: time.Millisecond,
-		Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
-	}, sdk.NewMeterProvider(sdk.WithReader(reader)).Meter("brama"))
-	must(t, err)
-	client, err := brama.NewClient(config)
-	must(t, err)
-	defer client.Close(background)
-	circuit := client.MustCircuit(brama.Settings{Name: "pay", Policy: brama.Policy{MaxAttempts: 1, Expiry: brama.Never}})
-	for _, err := range []error{nil, nil, context.Canceled, errors.New("boom"), nil} {
-		circuit.Do(background, func(context.Context) error { return err })
-	}
-
-	expected := map[string]int64{"pay success": 2, "pay ignored": 1, "pay failure": 1, "pay rejected": 1, "brama.online": 0}
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
-		if found := collect(t, reader); maps.Equal(found, expected) {
-			return
-		} else if time.Now().After(deadline) {
-			t.Fatal(found)
-		}
-	}
-}
-
-func TestARejectionBecomesA503AndMarksItsSpan(t *testing.T) {
-	circuit := opensAtOnce(t, nil)
+func TestARejectionBecomesA503(t *testing.T) {
+	circuit, answer := opensAtOnce(t, nil), httptest.NewRecorder()
 	must(t, circuit.Open(background, "test", 10*time.Minute))
-	ctx, span := tracing.NewTracerProvider().Tracer("test").Start(background, "request")
-	request, answer := httptest.NewRequestWithContext(ctx, "GET", "/", nil), httptest.NewRecorder()
-	if unavailable(answer, request, errors.New("boom")) || !unavailable(answer, request, circuit.Do(ctx, nil)) {
+	if unavailable(answer, errors.New("boom")) || !unavailable(answer, circuit.Do(background, nil)) {
 		t.Fatal("only a rejection is answered")
 	}
 	if wait, _ := strconv.Atoi(answer.Header().Get("Retry-After")); answer.Code != 503 || wait < 500 || wait > 600 {
 		t.Fatal(answer)
 	}
-	expected := []attribute.KeyValue{attribute.String("brama.circuit", "pay"), attribute.String("brama.rejection.cause", "open")}
-	if found := span.(tracing.ReadOnlySpan).Attributes(); !slices.Equal(found, expected) {
-		t.Fatal(found)
-	}
-}
-
-func collect(t *testing.T, reader sdk.Reader) map[string]int64 {
-	var collected metricdata.ResourceMetrics
-	must(t, reader.Collect(background, &collected))
-	found := map[string]int64{}
-	for _, metric := range collected.ScopeMetrics[0].Metrics {
-		switch data := metric.Data.(type) {
-		case metricdata.Gauge[int64]:
-			found[metric.Name] = data.DataPoints[0].Value
-		case metricdata.Histogram[float64]:
-			for _, point := range data.DataPoints {
-				if !point.Attributes.HasValue("scope") || len(point.Bounds) != 11 || metric.Unit != "s" {
-					t.Fatal(metric)
-				}
-				circuit, _ := point.Attributes.Value("circuit")
-				outcome, _ := point.Attributes.Value("outcome")
-				found[circuit.AsString()+" "+outcome.AsString()] = int64(point.Count)
-			}
-		}
-	}
-	return found
 }

@@ -9,6 +9,7 @@ package admission
 import (
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"brama.example/brama.git/clients/go/internal/base"
 	"brama.example/brama.git/clients/go/internal/outcome"
@@ -90,6 +91,10 @@ type Gate struct {
 	// The backoff while the view decides. The offline breaker has its own.
 	backoff backoff
 
+	// The longest time from admission to failure of the streams that have broken since the last
+	// ordinary success, or 0.
+	longestBreak time.Duration
+
 	runs []run
 	// The calls of this generation for the own rate, and the time of the report that they cause.
 	recent       window
@@ -110,8 +115,9 @@ type Gate struct {
 	holdSent   bool
 
 	// lastSuspension is a revision, so that no suspension is obeyed twice.
-	suspended      bool
-	lastSuspension uint64
+	suspended         bool
+	lastSuspension    uint64
+	suspensionMessage string
 
 	// acquiring says that a request for a permit is running. No request begins before askAt.
 	acquiring bool

@@ -135,12 +135,12 @@ func (l *load) end(t *Ticket, o *outcome.Outcome) {
 		// one is measured.
 		guesses := l.timedOut > 0 && l.timeoutMs.Load() == 0
 		if l.successes++; l.successes <= timedSuccesses || l.successes%timeEvery == 0 || guesses {
-			if l.success = max(time.Microsecond, base.Now().Since(t.AdmittedAt)); l.success > l.timedOut {
+			if l.success = max(time.Microsecond, t.latency()); l.success > l.timedOut {
 				l.timedOut = 0
 			}
 		}
 	} else if o.Class == outcome.ClassTimeout {
-		l.timedOut = base.Now().Since(t.AdmittedAt)
+		l.timedOut = t.latency()
 	}
 }
 

@@ -134,7 +134,10 @@ func (g *Gate) isExemptClientError(o *outcome.Outcome) bool {
 
 // obey opens the breaker if the suspension is new and names this client.
 func (g *Gate) obey(s *base.Suspension, now base.Instant) {
-	if s == nil || s.Revision == g.lastSuspension || !slices.ContainsFunc(s.Sessions, g.env.Reporter.IsOwn) {
+	if s == nil || !slices.ContainsFunc(s.Sessions, g.env.Reporter.IsOwn) {
+		return
+	}
+	if g.suspensionMessage = s.Message; s.Revision == g.lastSuspension {
 		return
 	}
 	g.suspended, g.lastSuspension = true, s.Revision
@@ -208,7 +211,7 @@ func (g *Gate) StatusAlone() (state base.State, calls base.Summary, failures int
 	g.update(func(now base.Instant) {
 		g.refresh(now)
 		// A standalone client sends no reports, so all its outcomes add up in buffer.old.
-		state, calls = g.state, g.buffer.old.calls.Summary
+		state, calls = g.state, *g.buffer.old.totals()
 		for _, r := range g.runs {
 			failures = max(failures, r.failures)
 		}

@@ -53,13 +53,13 @@ type Rejection struct {
 	// Reason is mostly the last failure, and can be private.
 	Reason string
 	Retry  RetryHint
-	// Shedding is what the cluster says about its shedding, or "".
-	Shedding string
+	// Message is the cluster's own explanation, and SheddingCause says why it sheds. Both can be "".
+	Message, SheddingCause string
 }
 
 // Explanation begins with a colon, or is empty. It has nothing private.
 func (r Rejection) Explanation() string {
-	if why := cmp.Or(r.Shedding, explanations[r.Cause]); why != "" {
+	if why := cmp.Or(r.Message, explanations[r.Cause]); why != "" {
 		return ": " + why
 	}
 	return ""
@@ -89,7 +89,9 @@ func (g *Gate) rejectIn(state base.State, cause Cause, reason string, retry Retr
 	next := Rejection{Circuit: g.name, State: state, Cause: cause, Reason: reason, Retry: retry}
 	switch {
 	case cause == causeShedding:
-		next.Shedding = g.view.shedding.Reason
+		next.Message, next.SheddingCause = g.view.shedding.Reason, g.view.rejection.Cause
+	case cause == causeSuspended:
+		next.Message = g.suspensionMessage
 	case cause == causeState && state == base.StateHalfOpen:
 		next.Cause = causeHalfOpen
 	case cause == causeState:

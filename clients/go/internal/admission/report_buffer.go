@@ -146,6 +146,7 @@ type item struct {
 	calls, results tally
 
 	sampled     counts
+	streams     base.Streams
 	hasSlow     bool
 	lastFailure outcome.Failure
 	facts       outcome.FactEntries
@@ -166,7 +167,14 @@ func (i *item) count(o *outcome.Outcome, count uint64, withOrder bool) {
 		i.results.count(o, count, withOrder)
 	}
 	i.hasSlow = i.hasSlow || o.WasSlow || o.Kind == outcome.Slow
+	if o.IsFirstItem {
+		i.streams.FirstItems += count
+	} else if o.IsBroken {
+		i.streams.Broken += count
+	}
 }
+
+func (i *item) totals() *base.Summary { return i.streams.Totals(i.calls.Summary) }
 
 // countClientErrors leaves out a new status if the item is full.
 func (i *item) countClientErrors(status int, count uint64) {
@@ -181,7 +189,7 @@ func (i *item) countClientErrors(status int, count uint64) {
 // shorten saves the memory of a long text, once the item gets no more outcomes.
 func (i *item) shorten() { i.lastFailure.Shorten() }
 
-func (i *item) isEmpty() bool { return i.calls.Total() == 0 && !i.hasSlow }
+func (i *item) isEmpty() bool { return i.calls.Total() == 0 && !i.hasSlow && i.streams.Completed == 0 }
 
 // encode returns the item as a message, whose reason is not cleaned yet. period can be nil.
 func (i *item) encode(circuit base.Name, report *base.Reporting, period *item) *base.ReportItem {
@@ -192,7 +200,7 @@ func (i *item) encode(circuit base.Name, report *base.Reporting, period *item) *
 	encoded := &base.ReportItem{
 		Name: circuit, CallResults: i.calls.encode(calls), PermitID: i.permit,
 		Reason: i.lastFailure.ReportedReason(), RetryAfterMs: i.lastFailure.RetryAfter.Milliseconds(),
-		Facts: i.facts.Encode(i.results.classes), ClientErrors: i.clientErrors,
+		Facts: i.facts.Encode(i.results.classes), ClientErrors: i.clientErrors, Streams: i.streams,
 	}
 	if i.generation != noGeneration {
 		encoded.Generation = &i.generation
@@ -213,7 +221,7 @@ type reportBuffer struct {
 	items []item
 	// The calls of the current generation since the last regular report, for the rates.
 	period item
-	// The old outcomes, which count only in the totals.
+	// The old outcomes and the completed streams, which count only in the totals.
 	old item
 }
 
@@ -255,6 +263,8 @@ func (w *reportBuffer) expire(before base.Instant) {
 		for status, count := range i.clientErrors {
 			w.old.countClientErrors(status, count)
 		}
+		w.old.streams.FirstItems += i.streams.FirstItems
+		w.old.streams.Broken += i.streams.Broken
 		w.old.hasSlow = w.old.hasSlow || i.hasSlow
 		if i.results.Failures > 0 {
 			w.old.lastFailure = i.lastFailure
@@ -274,6 +284,10 @@ type TakenItem struct {
 func (w *reportBuffer) take(circuit base.Name, report *base.Reporting, generation int64, regular bool) []TakenItem {
 	if len(w.items) == 0 && w.old.isEmpty() && w.period.began == 0 {
 		return nil
+	}
+	// Any item can carry the completed streams, which saves an item of their own.
+	if len(w.items) > 0 {
+		w.items[0].streams.Completed = takeUpTo(&w.old.streams.Completed, maxCount)
 	}
 	items := append(w.takeOld(), w.items...)
 	clear(w.items)
@@ -311,6 +325,11 @@ func (w *reportBuffer) takeOld() (items []item) {
 	for old := &w.old; !old.isEmpty() && len(items) < MaxOldItems; {
 		part := item{hasSlow: old.hasSlow, lastFailure: outcome.Failure{Reason: old.lastFailure.ReportedReason()}}
 		part.calls, part.results = tally{counts: old.calls.takeTotals()}, tally{counts: old.results.takeTotals()}
+		part.streams = base.Streams{
+			FirstItems: takeUpTo(&old.streams.FirstItems, part.calls.Successes),
+			Completed:  takeUpTo(&old.streams.Completed, maxCount),
+			Broken:     takeUpTo(&old.streams.Broken, part.results.Failures),
+		}
 		// The counts by class and the facts cover all old failures. They are sent only if one item
 		// has all those failures, or they would exceed the item's own count.
 		if old.results.Failures == 0 {
@@ -320,12 +339,18 @@ func (w *reportBuffer) takeOld() (items []item) {
 			part.clientErrors = old.clientErrors
 		}
 		old.calls.classes, old.results.classes, old.facts, old.clientErrors = nil, nil, nil, nil
-		if old.calls.Total() == 0 {
+		if old.calls.Total() == 0 && old.streams.Completed == 0 {
 			*old = item{}
 		}
 		items = append(items, part)
 	}
 	return items
+}
+
+func takeUpTo(count *uint64, most uint64) uint64 {
+	taken := min(*count, most)
+	*count -= taken
+	return taken
 }
 
 // ensureCapacityFor ends the last item if it cannot take the facts of this failure.

@@ -58,18 +58,11 @@ func (t *timedCalls) stop(id timerID) (slowAt base.Instant, running bool) {
 	return call.slowAt, true
 }
 
-// StopTiming makes sure that a call which is not slow yet does not become so. An HTTP call uses it
-// when its headers arrive, because a long download of the body is no slow call.
-func (g *Gate) StopTiming(t *Ticket) {
-	if t.timer.serial == 0 {
-		return
-	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	now := base.Now()
-	if call := &g.timed.entries[t.timer.index]; call.serial == t.timer.serial && now.Add(-g.env.Stalls.Before(now)) < call.slowAt {
-		call.slowAt = base.Never
-	}
+// stopTimer reports whether a timed call is slow, and whether that is not counted yet, because a
+// call can end before its timer fires. ranUntil is the time without all stalls.
+func (g *Gate) stopTimer(t *Ticket, ranUntil base.Instant) (isSlow, isUncounted bool) {
+	slowAt, running := g.timed.stop(t.timer)
+	return !running || ranUntil >= slowAt, running && ranUntil >= slowAt
 }
 
 // CountSlowCalls counts the running calls that have become slow, and sets the timer for the next.

@@ -48,9 +48,9 @@ func (g *Gate) Discard() uint64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.settle(base.Now())
-	count := g.buffer.old.calls.Total()
+	count := g.buffer.old.totals().Total()
 	for index := range g.buffer.items {
-		count += g.buffer.items[index].calls.Total()
+		count += g.buffer.items[index].totals().Total()
 	}
 	g.buffer = reportBuffer{}
 	return count

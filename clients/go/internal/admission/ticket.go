@@ -41,8 +41,10 @@ type Ticket struct {
 	successes uint64
 	// ClientError is the status of the call's response, if that is a 4xx which counts as a success.
 	ClientError int
-	// The call has handed a part of a body to its caller.
-	hasDelivered bool
+	// stream is nil until the call has an item or a body.
+	stream *stream
+	// The call was admitted although the view says that the dependency is down.
+	isInOutage bool
 }
 
 // Context is the context for the work of the call. parent is the one that Admit has got.
@@ -65,18 +67,6 @@ func (t *Ticket) MarkGoroutine() (unmark func()) { return t.outer.markGoroutine(
 // SawSuccess reports whether another call has succeeded since the admission of t. It needs no lock.
 func (g *Gate) SawSuccess(t *Ticket) bool { return g.allSuccesses.Load() > t.successes }
 
-// NoteDelivery says that a call has handed a part of a body to its caller, which is an answer.
-func (g *Gate) NoteDelivery(t *Ticket) {
-	if !t.hasDelivered {
-		t.hasDelivered = true
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		if g.unanswered.OnAnswer(); !g.steady {
-			g.refresh(base.Now())
-		}
-	}
-}
-
 // reviewUnrun returns what counts in place of a call whose query has not run. It takes the lock.
 func (g *Gate) reviewUnrun(t *Ticket, o outcome.Outcome) outcome.Outcome {
 	g.mu.Lock()
@@ -91,6 +81,9 @@ func (g *Gate) reviewUnrun(t *Ticket, o outcome.Outcome) outcome.Outcome {
 
 // hasLostTime reports whether the wait and the stalls can be why the call has timed out.
 func (t *Ticket) hasLostTime(now base.Instant, stalled time.Duration) bool {
+	if s := t.stream; s != nil && s.waitingSince != 0 {
+		return stalled-s.stalled > now.Since(s.waitingSince)/stallPart
+	}
 	waited := t.AdmittedAt.Since(t.askedAt)
 	exceeds := func(lost, part time.Duration) bool { return lost >= leastLostTime && lost > now.Since(t.askedAt)/part }
 	return exceeds(waited, waitPart) || exceeds(waited+stalled-t.stalled, stallPart)
@@ -98,7 +91,7 @@ func (t *Ticket) hasLostTime(now base.Instant, stalled time.Duration) bool {
 
 // start completes the ticket of an admitted call, and times it if the policy counts slow calls.
 func (g *Gate) start(ctx context.Context, t *Ticket, granted *grant, outer *outerCall, timeout time.Duration) {
-	t.grant = granted
+	t.grant, t.isInOutage = granted, g.view.rejection.Down
 	g.unanswered.Admitted.Add(1)
 	if g.takeSlot(ctx, t, outer, timeout); t.outer != nil {
 		t.outer.hasGoroutine = t.outer.isProbe || (g.view.shedding != nil && g.breaker == nil)

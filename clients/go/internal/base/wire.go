@@ -124,6 +124,19 @@ type ReportItem struct {
 	Facts        []FailureFacts `json:"facts,omitempty"`
 	ClientErrors map[int]uint64 `json:"client_errors,omitempty"`
 	Unanswered   *Unanswered    `json:"unanswered,omitempty"`
+	Streams      Streams        `json:"streams,omitzero"`
+}
+
+type Streams struct {
+	FirstItems uint64 `json:"first_items,omitempty"`
+	Completed  uint64 `json:"completed,omitempty"`
+	Broken     uint64 `json:"broken,omitempty"`
+}
+
+// Totals corrects a summary so that each stream counts once, at its end.
+func (s Streams) Totals(calls Summary) *Summary {
+	calls.Successes += s.Completed - s.FirstItems
+	return &calls
 }
 
 type Unanswered struct {
@@ -283,6 +296,7 @@ type ViewRejection struct {
 	MaxBacklog Millis `json:"max_backlog_ms"`
 	RetryAfter Millis `json:"retry_after_ms"`
 	Reason     string `json:"reason"`
+	Cause      string `json:"cause"`
 }
 
 type ViewLimit struct {
@@ -295,6 +309,7 @@ type Suspension struct {
 	Sessions  []string `json:"sessions"`
 	Remaining *Millis  `json:"remaining_ms"`
 	Reason    string   `json:"reason"`
+	Message   string   `json:"message"`
 }
 
 type ClassRule struct {
@@ -317,6 +332,7 @@ type Reporting struct {
 	Rates         bool     `json:"rates"`
 	Order         bool     `json:"order"`
 	Load          bool     `json:"load"`
+	FirstItems    bool     `json:"first_items"`
 }
 
 // Limit is the interval of regular reports if the client wants this one.

@@ -60,6 +60,7 @@ type command struct {
 
 // An openCall is guarded work that waits for the command with its end.
 type openCall struct {
+	item   func()
 	end    chan<- *command
 	ended  <-chan error
 	cancel context.CancelFunc
@@ -139,6 +140,8 @@ func (d *driver) run(ctx context.Context, c *command) (result answer, err error)
 		result = fanOut(ctx, circuit, c)
 	case "begin":
 		return d.begin(ctx, circuit, c.Call)
+	case "item":
+		d.calls[c.Call].item()
 	case "end":
 		d.end(c)
 	case "ready_in":
@@ -285,18 +288,18 @@ func work(ctx context.Context, letter rune, c *command) error {
 
 func (d *driver) begin(ctx context.Context, circuit *brama.Circuit, id string) (answer, error) {
 	ctx, cancel := context.WithCancel(ctx)
-	admitted, end, ended := make(chan struct{}), make(chan *command), make(chan error)
+	admitted, end, ended := make(chan func()), make(chan *command), make(chan error)
 	go func() {
-		_, err := brama.Execute(ctx, circuit, func(context.Context) (*http.Response, error) {
-			close(admitted)
+		_, err := brama.ExecuteStream(ctx, circuit, func(_ context.Context, item func()) (*http.Response, error) {
+			admitted <- item
 			return resultOf(<-end)
 		})
 		ended <- err
 	}()
 	var err error
 	select {
-	case <-admitted:
-		d.calls[id] = &openCall{end, ended, cancel}
+	case item := <-admitted:
+		d.calls[id] = &openCall{item, end, ended, cancel}
 		return answer{"admitted": true}, nil
 	case err = <-ended:
 	}
@@ -305,7 +308,10 @@ func (d *driver) begin(ctx context.Context, circuit *brama.Circuit, id string) (
 	if !ok {
 		return nil, err
 	}
-	result := answer{"admitted": false, "reason": rejection.Reason, "retry_after_ms": nil}
+	result := answer{"admitted": false, "reason": rejection.Reason, "retry_after_ms": nil, "shedding_cause": nil}
+	if rejection.SheddingCause != "" {
+		result["shedding_cause"] = rejection.SheddingCause
+	}
 	if wait, ok := rejection.RetryAfter(); ok {
 		result["retry_after_ms"] = wait.Milliseconds()
 	}

@@ -33,6 +33,8 @@ type Outcome struct {
 	IsAbandoned bool
 	// The call is ignored, unless its gate finds that it must count although its query has not run.
 	IsUnrun bool
+	// The success is the first item of a stream, or the failure has come after that item.
+	IsFirstItem, IsBroken bool
 	// How long a failure with facts has run. It is 0 without report.load.
 	DurationMs uint32
 }

@@ -34,20 +34,19 @@ type Unanswered struct {
 	firstAt, lastAt base.Instant
 }
 
-// OnAnswer follows a success, a failure or the first part of a body.
+// OnAnswer follows a success, a failure or the first item of a stream.
 func (u *Unanswered) OnAnswer() {
 	if u.hasAnswer = true; u.cancelled > 0 {
 		u.cancelled, u.Throttle = 0, Throttle{}
 	}
 }
 
-// OnEnd follows each admitted call. hasDelivered says that it has had an answer before its end.
-func (u *Unanswered) OnEnd(o *Outcome, began base.Instant, hasDelivered bool) {
+// OnEnd follows each admitted call once: at its end, or at its first item if it is a stream.
+func (u *Unanswered) OnEnd(o *Outcome, began base.Instant) {
 	u.ended++
 	switch {
 	case o.Kind != Ignored:
 		u.OnAnswer()
-	case hasDelivered:
 	case o.IsAbandoned && base.Now().Since(began) >= minWait:
 		u.cancelled++
 		u.Throttle.onCancel(began, base.Now())

@@ -8,7 +8,7 @@ import (
 
 const (
 	streamWarning = "a guarded call returns a stream and counts as a success, however the stream ends. " +
-		"Read it inside the call, or use Allow and call Done at its end."
+		"Guard it with Stream, or read it inside ExecuteStream."
 	queryWarning = "a guarded call returns a query and is ignored, however the query ends. " +
 		"Run and scan it inside the call, and return its error."
 )

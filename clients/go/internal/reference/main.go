@@ -26,7 +26,7 @@ import (
 const module = "brama.example/brama.git/clients/go"
 
 // pages has the file of each public package, by its folder.
-var pages = map[string]string{".": "index.html", "bramatest": "bramatest.html"}
+var pages = map[string]string{".": "index.html", "bramatest": "bramatest.html", "bramaotel": "bramaotel.html"}
 
 //go:embed page.html
 var layout string

@@ -315,7 +315,7 @@ func (r *reporter) setSession(next base.SessionStamp) {
 func (r *reporter) drop(items []*base.ReportItem, cause error) {
 	var count uint64
 	for _, i := range items {
-		count += i.Summary.Total()
+		count += i.Streams.Totals(i.Summary).Total()
 	}
 	r.dropped.Add(count)
 	// Close logs its sum.

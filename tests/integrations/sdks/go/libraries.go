@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"iter"
 	"net/http"
 
 	brama "brama.example/brama.git/clients/go"
@@ -82,24 +83,20 @@ func connectOpenAI(address string, web *http.Client) guardedCall {
 		Model: "model", Messages: []openai.ChatCompletionMessage{{Role: openai.ChatMessageRoleUser, Content: "Hello"}},
 	}
 	return func(ctx context.Context, circuit *brama.Circuit, stream bool) error {
-		return circuit.Do(ctx, func(ctx context.Context) error {
-			if !stream {
+		if !stream {
+			return circuit.Do(ctx, func(ctx context.Context) error {
 				_, err := client.CreateChatCompletion(ctx, question)
 				return err
-			}
-			chunks, err := client.CreateChatCompletionStream(ctx, question)
+			})
+		}
+		for _, err := range brama.Stream(ctx, circuit, func(ctx context.Context) iter.Seq2[openai.ChatCompletionStreamResponse, error] {
+			return brama.Receive(client.CreateChatCompletionStream(ctx, question))
+		}) {
 			if err != nil {
 				return err
 			}
-			defer chunks.Close()
-			for err == nil {
-				_, err = chunks.Recv()
-			}
-			if errors.Is(err, io.EOF) {
-				return nil
-			}
-			return err
-		})
+		}
+		return nil
 	}
 }
 
