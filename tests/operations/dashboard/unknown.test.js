@@ -9,6 +9,11 @@ import { Cluster, PATIENCE_MS } from "./cluster.js";
 
 /** In full size, the pause outlasts the 30 seconds of calls from which a condition is made. */
 const PAUSE_MS = process.env.BRAMA_SIZE === "full" ? 40_000 : 0;
+/**
+ * On a busy machine, the pause outlasts the election timeout of 45 to 60 s. The nodes then need an
+ * election when they resume, and each undecided one costs that time again.
+ */
+const ELECTIONS_MS = 4 * 60_000;
 const GOOD = /Healthy|All calls pass|incident ended|No circuit has an incident|No calls in/;
 
 /** @type {Cluster} */
@@ -79,7 +84,7 @@ test("without a majority, each page has the last known condition and its age", a
 
   await clickAt(page.getByRole("link", { name: "Circuits" }));
   signal("SIGCONT");
-  await row("mail").locator(".badge.healthy").waitFor();
+  await row("mail").locator(".badge.healthy").waitFor({ timeout: ELECTIONS_MS });
   await page.locator(".banner.problem").waitFor({ state: "detached" });
 });
 
