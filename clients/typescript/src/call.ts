@@ -22,6 +22,15 @@ export class Call {
     this.#finisher = finisher;
     this.#gate = gate;
     this.#ticket = ticket;
+    finisher.begin(gate, ticket);
+  }
+
+  /**
+   * Reports that an item of the call's stream has arrived. The first one sets the call's latency
+   * and frees its slot. The call must still be ended.
+   */
+  item(): void {
+    if (this.#ticket.running) this.#gate.item(this.#ticket);
   }
 
   /** Counts a success. */

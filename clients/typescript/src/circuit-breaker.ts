@@ -4,7 +4,7 @@ import { captureRejectionSymbol, EventEmitter } from "node:events";
 
 import { noteFallback } from "./admission/probes.js";
 import { guard, type Observer, type Plan } from "./api/guard.js";
-import { timeoutsOf } from "./api/timeouts.js";
+import { limitOf, timeoutsOf } from "./api/timeouts.js";
 import {
   checkNumber,
   messageOf,
@@ -76,10 +76,11 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
     super({ captureRejections: true });
     if (typeof action !== "function") throw new TypeError("the action of a breaker must be a function");
     refuseUnknown({ ...options }, OPTIONS, "a breaker");
-    const { name, client = Client.shared, timeout = 10_000, ...rest } = { ...options };
+    const { name, client = Client.shared, timeout = 10_000, streamTimeout = false, ...rest } = { ...options };
     const { scope, metadata, errorFilter, ignore, reason, classify, dropLimit } = rest;
     const forCircuit = { scope, metadata, errorFilter, ignore, reason, classify, dropLimit };
     const timeouts = timeoutsOf(timeout);
+    const streamLimit = limitOf("streamTimeout", streamTimeout);
     this.circuit = client.circuit(name, {
       ...forCircuit,
       policy: policyOf({ ...options }),
@@ -89,6 +90,8 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
       finisher: this.circuit.finisher.forBreaker(),
       action: action as unknown as Plan<Result>["action"],
       timeouts,
+      streamTimeout: streamLimit,
+      isStream: streamLimit < Infinity,
       wantsSignal: false,
       obeysSignal: false,
       observer: this.#observer(),
@@ -96,7 +99,7 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
     this.#awaitListeners();
   }
 
-  /** A breaker whose action first gets a signal. The `timeout` of that one call aborts it. */
+  /** A breaker whose action first gets a signal. The timeouts of that one call abort it. */
   static withSignal<Args extends unknown[], Result>(
     action: (signal: AbortSignal, ...args: Args) => Result | PromiseLike<Result>,
     options: BreakerOptions<OfAction<Args>>,

@@ -6,7 +6,7 @@ import { readyIn, waitReady } from "./admission/readiness.js";
 import type { Declaration } from "./admission/registration.js";
 import { Finisher } from "./api/finisher.js";
 import { guard, type Plan } from "./api/guard.js";
-import { type Timeouts, timeoutsOf } from "./api/timeouts.js";
+import { limitOf, type Timeouts, timeoutsOf } from "./api/timeouts.js";
 import {
   checkNumber,
   ClusterError,
@@ -41,6 +41,11 @@ export interface CircuitOptions<Args extends unknown[] = []> extends FailureOpti
   metadata?: Readonly<Record<string, string>> | undefined;
   /** A call fails with a `TimeoutError` after so many milliseconds. Default, `false`, 0: never. */
   timeout?: number | false | undefined;
+  /**
+   * A stream fails with a `TimeoutError` if its reader waits so many milliseconds for the first or
+   * the next item. Default, `false`, 0: never.
+   */
+  streamTimeout?: number | false | undefined;
   /** Errors for which this returns `true` count as successes. The caller still gets them. */
   errorFilter?: ((error: unknown, ...args: Args) => boolean) | undefined;
   /** Errors for which this returns `true` count for no rule. */
@@ -87,6 +92,8 @@ export interface Limit {
 export interface CallOptions {
   /** The timeout of this call, which replaces that of the circuit. */
   timeout?: number | false | undefined;
+  /** Replaces that of the circuit, and also limits the wait until the action returns its stream. */
+  streamTimeout?: number | false | undefined;
   /** The caller's signal. It ends a wait, and tells a cancellation from a timeout. */
   signal?: AbortSignal | null | undefined;
 }
@@ -107,6 +114,7 @@ export class Circuit {
   /** @internal */
   readonly finisher: Finisher;
   readonly #timeouts: Timeouts | undefined;
+  readonly #streamTimeout: number;
   #gate: Gate | undefined;
   readonly client: Client;
 
@@ -121,6 +129,7 @@ export class Circuit {
       new Classifier(options),
     );
     this.#timeouts = timeoutsOf(options.timeout ?? false);
+    this.#streamTimeout = limitOf("streamTimeout", options.streamTimeout ?? false);
   }
 
   /** What this process knows, without a request. A stop of an adaptive circuit is `closed`. */
@@ -189,7 +198,7 @@ export class Circuit {
     const { gate } = this;
     const ticket = await admit(gate, Infinity, options.signal ?? undefined, true);
     if (!(ticket instanceof RejectedError)) return new Call(this.finisher, gate, ticket);
-    this.finisher.tell(gate, "rejected", 0);
+    this.finisher.reject(gate, ticket);
     throw ticket;
   }
 
@@ -260,25 +269,30 @@ export class Circuit {
 
   /** @internal */
   get hasTimeout(): boolean {
-    return this.#timeouts !== undefined;
+    return this.#timeouts !== undefined || this.#streamTimeout < Infinity;
   }
 
   /** @internal */
   run<Result>(
-    job: Omit<Plan<Result>, "finisher" | "timeouts" | "obeysSignal">,
+    job: Pick<Plan<Result>, "action" | "wantsSignal" | "judge" | "onStart" | "isMistake">,
     options?: CallOptions,
   ): Promise<Result> {
     try {
       // `list.map(circuit.call, circuit)` passes an index.
-      if (typeof options === "object") refuseUnknown({ ...options }, ["timeout", "signal"], "a call");
+      if (typeof options === "object")
+        refuseUnknown({ ...options }, ["timeout", "streamTimeout", "signal"], "a call");
       const [timeout, signal] = [options?.timeout, options?.signal ?? undefined];
       if (signal?.aborted) throw signal.reason;
       const timeouts = timeout === undefined ? this.#timeouts : timeoutsOf(timeout, false);
       const { action, wantsSignal, judge, onStart, isMistake } = job;
+      const own = options?.streamTimeout;
       const plan = {
         finisher: this.finisher,
         action,
         timeouts,
+        streamTimeout: own === undefined ? this.#streamTimeout : limitOf("streamTimeout", own),
+        // The circuit's own `streamTimeout` must not cut a blocking call on the same circuit.
+        isStream: !!own || !!onStart,
         wantsSignal,
         obeysSignal: true,
         judge,

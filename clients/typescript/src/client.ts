@@ -43,6 +43,7 @@ export const CIRCUIT_OPTIONS = [
   "followDeployment",
   "metadata",
   "timeout",
+  "streamTimeout",
   "errorFilter",
   "ignore",
   ...FAILURE_OPTIONS,

@@ -16,8 +16,8 @@ export interface FetchOptions {
    */
   isFailure?: ((response: Response) => boolean) | undefined;
   /**
-   * The call ends when the whole body has arrived, so that a body that breaks off or hangs is a
-   * failure. The body waits in memory. Default: the call ends with the headers.
+   * Resolves only when the whole body is in memory, so that the circuit's `timeout` covers it.
+   * Default: the caller gets the response with its headers, and the call ends with its body.
    */
   awaitBody?: boolean | undefined;
 }
@@ -63,7 +63,8 @@ export function guardFetch(
         const response = await send(input, limited ? { ...settings, signal: limited } : settings);
         failed = isFailure(response);
         // The clone of node-fetch would wait for the reader of the original.
-        if (awaitBody && !failed && !(response.body instanceof Readable)) await receive(response, onDelivery);
+        if (awaitBody && !failed && !(response.body instanceof Readable))
+          await receive(response, response.status < 400 ? onDelivery : undefined);
         return response;
       } catch (error) {
         mistaken = upload.failed && !(limited ?? signal)?.aborted;

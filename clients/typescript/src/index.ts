@@ -7,6 +7,7 @@ export {
   ConfigError,
   RejectedError,
   type RejectionCause,
+  type SheddingCause,
   type State,
   TimeoutError,
 } from "./base/errors.js";

@@ -8,7 +8,6 @@ import { describe, test } from "node:test";
 import { setImmediate as nextTurn, setTimeout as sleep } from "node:timers/promises";
 
 import {
-  type Circuit,
   CircuitBreaker,
   type CircuitOptions,
   Client,
@@ -19,7 +18,7 @@ import {
   RejectedError,
   TimeoutError,
 } from "../src/index.js";
-import { HOST, listen, reservePort, until } from "./support.js";
+import { HOST, listen, reservePort, totals, until } from "./support.js";
 
 const boom = new Error("boom");
 const name = "pay";
@@ -35,11 +34,6 @@ function standalone(warnings: string[] = []): Client {
 
 function work(outcome: unknown): Promise<unknown> {
   return outcome instanceof Error ? Promise.reject(outcome) : Promise.resolve(outcome);
-}
-
-async function totals(circuit: Circuit): Promise<number[]> {
-  const { successes, failures, ignored, rejected } = await circuit.status();
-  return [successes, failures, ignored, rejected];
 }
 
 describe("a breaker", () => {

@@ -139,13 +139,19 @@ async function begin(command: Command): Promise<object> {
     return { admitted: true };
   } catch (error) {
     if (!(error instanceof RejectedError)) throw error;
-    return { admitted: false, reason: error.reason ?? null, retry_after_ms: error.retryAfter ?? null };
+    const { reason = null, retryAfter = null, sheddingCause = null } = error;
+    return { admitted: false, reason, retry_after_ms: retryAfter, shedding_cause: sheddingCause };
   }
 }
 
-function end({ call: key, outcome, reason = "", class: errorClass, retry_after_ms, status }: Command): void {
+function kept(key: string): Call {
   const call = calls.get(key);
   if (!call) throw new Error(`there is no call ${key}`);
+  return call;
+}
+
+function end({ call: key, outcome, reason = "", class: errorClass, retry_after_ms, status }: Command): void {
+  const call = kept(key);
   calls.delete(key);
   if (outcome === "success") call.succeed();
   else if (outcome === "failure")
@@ -185,6 +191,9 @@ async function run(command: Command): Promise<object> {
       return fanOut(command);
     case "begin":
       return begin(command);
+    case "item":
+      kept(command.call).item();
+      return {};
     case "end":
       end(command);
       return {};

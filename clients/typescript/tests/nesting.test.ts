@@ -9,7 +9,7 @@ import { Ticket } from "../src/admission/ticket.js";
 
 function begin(nesting: Nesting): Ticket {
   nesting.begin();
-  return Object.assign(new Ticket(1, "", 0), { running: true });
+  return Object.assign(new Ticket(1, "", 0), { running: true, cohort: { running: 1 } });
 }
 
 function end(nesting: Nesting, ticket: Ticket): void {

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { cpSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { before, test } from "node:test";
 import { promisify } from "node:util";
@@ -39,6 +39,7 @@ before(async () => {
 test("the first example protects a call, and reports it when it ends", async () => {
   const [first = ""] = examples;
   assert(first.trim().split("\n").length <= 5);
+  assert(!existsSync(join(folder, "node_modules/@opentelemetry/api")), "the API must be optional");
   // A process waits for a second at its end. With this clock, that is enough for a busy node.
   const slowClock = join(folder, "slow-clock.cjs");
   writeFileSync(
@@ -50,44 +51,22 @@ test("the first example protects a call, and reports it when it ends", async () 
   assert.equal((await cluster.circuit("payments"))?.policy.adaptive, true);
 });
 
-test("all examples run, and the OpenTelemetry SDK gets the metrics of the recipe", async () => {
+test("all examples run", async () => {
   symlinkSync(join(source, "node_modules/@opentelemetry"), join(folder, "node_modules/@opentelemetry"));
-  const setup = `
-    import * as api from "@opentelemetry/api";
-    import { MeterProvider, MetricReader } from "@opentelemetry/sdk-metrics";
-    import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
-    import { TracerProvider } from "@opentelemetry/sdk-trace";
-    import { createServer } from "node:http";
-    api.context.setGlobalContextManager(new AsyncLocalStorageContextManager());
-    const reader = new (class extends MetricReader { async onShutdown() {} async onForceFlush() {} })();
-    api.metrics.setGlobalMeterProvider(new MeterProvider({ readers: [reader] }));`;
   const report = `
-    await measured.circuit("measured").call(String);
-    await measured.circuit("measured").register();
-    while (!measured.health().connected) await new Promise((resolve) => setTimeout(resolve, 10));
-    for (const { descriptor, dataPoints } of (await reader.collect()).resourceMetrics.scopeMetrics[0].metrics) {
-      console.log(descriptor.name, JSON.stringify(dataPoints[0].attributes), dataPoints[0].value.count);
-      console.log(descriptor.unit, dataPoints[0].value.buckets?.boundaries.join());
-    }
+    import { createServer } from "node:http";
     const down = new Client({ standalone: true }).circuit("down");
     await down.open({ expiry: 599_999 });
     const server = createServer((request, response) => {
-      new TracerProvider().getTracer("test").startActiveSpan("request", async (span) => {
-        await down.call(String).catch((error) => unavailable(error, request, response));
-        console.log(JSON.stringify(span.attributes));
-      });
+      down.call(String).catch((error) => unavailable(error, request, response));
     });
     await new Promise((resolve) => server.listen(0, "127.0.0.1", resolve));
     const answer = await fetch("http://127.0.0.1:" + server.address().port);
     console.log("answer", answer.status, answer.headers.get("retry-after"));
     server.close();
     server.closeAllConnections();`;
-  const output = await runProgram("all.mjs", [setup, ...examples, report].join("\n"));
+  const output = await runProgram("all.mjs", [...examples, report].join("\n"));
   assert.match(output, /pass 1\n/);
-  assert.match(output, /brama.call.duration {"circuit":"measured","scope":"","outcome":"success"} 1\n/);
-  assert.match(output, /\ns 0.005,0.01,0.025,0.05,0.1,0.25,0.5,1,2.5,5,10\n/);
-  assert.match(output, /brama.online {}/);
-  assert.match(output, /{"brama.circuit":"down","brama.rejection.cause":"open"}\n/);
   assert.match(output, /answer 503 (600|5\d\d)\n/);
   assert.equal((await cluster.circuit("payments"))?.state, "closed");
 });

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { once } from "node:events";
 import { createReadStream } from "node:fs";
-import { createServer } from "node:http";
+import { createServer, type ServerResponse } from "node:http";
 import { createRequire } from "node:module";
 import { join } from "node:path";
 import { after, before, test } from "node:test";
@@ -22,9 +22,10 @@ import {
   type FetchOptions,
   guardFetch,
   isolate,
+  TimeoutError,
 } from "../src/index.js";
 import { withoutStalls } from "./fake-time.js";
-import { Cluster, listen, readme, temporaryFolder } from "./support.js";
+import { Cluster, listen, readme, temporaryFolder, totals, until } from "./support.js";
 
 const CHAT = { model: "model", messages: [] };
 const server = createServer(({ url = "" }, response) => {
@@ -136,26 +137,52 @@ test("a 403 with Retry-After is throttled, only for an adaptive circuit without 
   }
 });
 
+async function read(
+  chunks: Promise<AsyncIterable<unknown>>,
+  onChunk: (chunk: unknown) => unknown = String,
+): Promise<void> {
+  for await (const chunk of await chunks) onChunk(chunk);
+}
+
 test("the README's recipe sees how a stream ends", async (t) => {
   t.after(isolate());
-  const [code = ""] = /async function\* chat.*?(?=```)/s.exec(readme()) ?? [];
+  const [, code = ""] = /```js\n([^`]*const ask =[^`]*)```/.exec(readme()) ?? [];
   const recipe = compileFunction(`${code} return { model, ask };`, ["CircuitBreaker"]) as (type: unknown) => {
-    model: CircuitBreaker<unknown[], AsyncGenerator>;
-    ask: (openai: OpenAI, request: object) => Promise<AsyncGenerator>;
+    model: CircuitBreaker;
+    ask: (openai: OpenAI, request: object) => Promise<AsyncIterable<unknown>>;
   };
   const { model, ask } = recipe(CircuitBreaker);
-  const read = async (
-    chunks: Promise<AsyncGenerator>,
-    onChunk: (chunk: unknown) => unknown = String,
-  ): Promise<void> => {
-    for await (const chunk of await chunks) onChunk(chunk);
-  };
   await read(ask(await sdk("good"), CHAT));
   await assert.rejects(read(ask(await sdk("broken"), CHAT)));
-  const user = new AbortController();
-  await assert.rejects(read(model.fire(await sdk("half"), CHAT, user.signal), () => user.abort()));
-  const { successes, failures, ignored } = await model.circuit.status();
-  assert.deepEqual([successes, failures, ignored], [1, 1, 1]);
+  assert.deepEqual(await totals(model.circuit), [1, 1, 0, 0]);
+});
+
+test("the stream of an SDK keeps its type, and a timeout ends its request", async () => {
+  const circuit = withoutStalls(new Client({ standalone: true })).circuit("model");
+  const { completions } = (await sdk("half")).chat;
+  const closed = once(server, "request").then(([, response]) => once(response as ServerResponse, "close"));
+  const stream = await completions.create({ ...CHAT, stream: true });
+  const guarded = circuit.call(() => stream, { streamTimeout: 50 });
+  assert.equal(await guarded, stream);
+  await Promise.all([assert.rejects(read(guarded), TimeoutError), closed]);
+  assert.deepEqual(await totals(circuit), [0, 1, 0, 0]);
+});
+
+test("a stream that its SDK ends silently is a failure for a deadline, but not for a user", async () => {
+  const { completions } = (await sdk("half")).chat;
+  for (const [name, expected] of [
+    ["TimeoutError", [0, 1, 0, 0]],
+    ["AbortError", [0, 0, 1, 0]],
+  ] as const) {
+    const circuit = withoutStalls(new Client({ standalone: true })).circuit("model");
+    const user = new AbortController();
+    const stream = circuit.callWithSignal(
+      (signal) => completions.create({ ...CHAT, stream: true }, { signal }),
+      { signal: user.signal },
+    );
+    await read(stream, () => setImmediate(() => user.abort(new DOMException("", name)))).catch(String);
+    assert.deepEqual(await totals(circuit), expected);
+  }
 });
 
 async function warningsOf(
@@ -167,18 +194,19 @@ async function warningsOf(
   const logger = { debug: String, info: String, warn: (text: string) => warnings.push(text) };
   const circuit = new Client({ standalone: true, logger, ...options }).circuit(name);
   for (const action of actions) await circuit.call(action);
-  assert.equal((await circuit.status()).successes, actions.length);
+  await until(async () => (await circuit.status()).successes === actions.length);
   return warnings;
 }
 
-test("a stream whose end is unseen causes one warning for its type", async (t) => {
+test("a stream that nobody iterates is a success, and causes one warning for its type", async (t) => {
   const { completions } = (await sdk("good")).chat;
   const stream = (): Promise<unknown> => completions.create({ ...CHAT, stream: true });
   const manager = (): unknown => completions.stream(CHAT).on("error", String);
-  const warnings = await warningsOf([stream, stream, manager, async () => ({ stream: await stream() })]);
+  const held = (): unknown => ({ stream: new ReadableStream() });
+  const warnings = await warningsOf([stream, stream, manager, held]);
   assert.deepEqual(
-    warnings.map((text) => /\((\w+)\).*yield\*/.exec(text)?.[1]),
-    ["Stream", "ChatCompletionStream", "Object"],
+    warnings.map((text) => /\((\w+)\).*Iterate/.exec(text)?.[1]),
+    ["Stream", "ChatCompletionStream", "ReadableStream"],
   );
   assert.deepEqual(await warningsOf([stream], { warnUnseen: false }), []);
   process.env.BRAMA_WARN_UNSEEN = "0";

@@ -17,7 +17,7 @@ import { json } from "node:stream/consumers";
 import { after } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import type { ClientOptions } from "../src/index.js";
+import type { Circuit, ClientOptions } from "../src/index.js";
 
 export const HOST = "127.0.0.1";
 export const TEST_TIMEOUT = 40_000;
@@ -49,6 +49,11 @@ export async function until(condition: () => boolean | Promise<boolean>): Promis
     assert(performance.now() < deadline, `still false: ${condition.toString()}`);
     await sleep(20);
   }
+}
+
+export async function totals(circuit: Circuit): Promise<number[]> {
+  const { successes, failures, ignored, rejected } = await circuit.status();
+  return [successes, failures, ignored, rejected];
 }
 
 /** Blocks the event loop. */

@@ -62,7 +62,7 @@ export function admit(
   const now = gate.context.clock.now();
   const { outer } = gate.nesting;
   // The cluster needs the timeout of calls to find an adaptive circuit's limit.
-  if (timeout < Infinity && !outer?.isOfProbe) gate.recorder.load.timeout = timeout;
+  if (timeout < Infinity && !outer?.isOfProbe) gate.recorder.load.noteTimeout(timeout);
   const deadline = signal ? Math.min(timeout, SIGNAL_DEADLINE) : timeout;
   const siblingDeadline = signal?.aborted ? now : Infinity;
   const caller = {
@@ -333,8 +333,9 @@ function reject(
   // In an outage each call is rejected, and a stack trace would be most of the cost.
   const { stackTraceLimit } = Error;
   Reflect.set(Error, "stackTraceLimit", 0);
-  const shedding = gate.state.view.shedding?.explanation ?? "";
-  const error = new RejectedError(gate.label, state, reason, retryAfter, cause, shedding);
+  const explanation = gate.state.explanationOf(cause);
+  const sheddingCause = cause === "shedding" ? gate.view.shedding?.cause : undefined;
+  const error = new RejectedError(gate.label, state, reason, retryAfter, cause, explanation, sheddingCause);
   Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
   gate.state.onRejection(error.rejectionCause, now);
   return error;

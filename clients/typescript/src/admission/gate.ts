@@ -116,6 +116,17 @@ export class Gate {
     return recorded;
   }
 
+  /** Counts an item of a running call's stream. That can free its slot, or end its probe. */
+  item(ticket: Ticket): void {
+    const { canShare, probes } = ticket;
+    if (this.recorder.item(ticket) && probes) {
+      probes.onEnd(ticket, "success");
+      [ticket.probes, ticket.permit] = [undefined, ""];
+      this.state.changed();
+    }
+    if (canShare && !ticket.canShare) this.nesting.end();
+  }
+
   /** Applies a view, unless a newer one is known. `streamed` says that a stream has sent it. */
   onView(message: wire.View, streamed: boolean): void {
     const { state, context } = this;

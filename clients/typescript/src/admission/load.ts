@@ -16,7 +16,9 @@ const LARGEST = 2 ** 32 - 1;
 export class Load {
   limit: wire.Limit | undefined;
   /** The timeout of the last call that had a known one, or 0. */
-  timeout = 0;
+  private timeout = 0;
+  /** The last call was a stream, so the next one will probably not be limited by its `timeout`. */
+  private expectsStream = false;
   /** The current cohort and the previous one. */
   private young = { running: 0 };
   private old = { running: 0 };
@@ -47,6 +49,16 @@ export class Load {
     this.cohortBegan = Math.max(this.cohortBegan, now - this.cohortTime);
   }
 
+  noteTimeout(timeout: number): void {
+    if (!this.expectsStream) this.timeout = timeout;
+  }
+
+  /** A call has returned a stream, whose first item has only this limit. It can be `Infinity`. */
+  noteStream(streamTimeout: number): void {
+    this.timeout = streamTimeout < Infinity ? streamTimeout : 0;
+    this.expectsStream = true;
+  }
+
   /** Whether a call passes, and has taken a token. Without a limit, `share` is the only check. */
   admits(now: number, share: number): boolean {
     const passes = (this.drawn ?? this.draw(share)) && this.hasCapacity(now);
@@ -73,17 +85,21 @@ export class Load {
     if (!ticket.slotOwner) this.young.running++;
   }
 
-  /** Frees the slot of a call, and remembers the duration of a success or a timeout. */
-  end(ticket: Ticket, outcome: "success" | "ignored" | Failure): void {
+  /**
+   * Frees the slot of a call, and remembers the duration of a success or a timeout. For a stream,
+   * that happens at its first item.
+   */
+  end(ticket: Ticket, outcome: "success" | "ignored" | Failure, now: number): void {
     if (!ticket.cohort) return;
     if (ticket.cohort !== SHARED_SLOT) {
       ticket.cohort.running--;
       if (this.limit) this.rounding = Math.random();
     }
     ticket.cohort = undefined;
-    const took = ticket.endedAt - ticket.began;
+    const took = now - ticket.began - ticket.unreadTime(now);
     if (outcome === "success") {
       if (ticket.clientError) return;
+      this.expectsStream = ticket.returnedAt < Infinity;
       this.success = Math.max(took, 0.001);
       if (took > this.timedOut) this.timedOut = 0;
     } else if (outcome !== "ignored" && outcome.isTimeout) this.timedOut = took;

@@ -20,7 +20,7 @@ interface Outer {
 /** The outer calls of the code that runs now, of any circuit. The innermost comes first. */
 const around = new AsyncLocalStorage<Outer>();
 
-/** The outer calls that still run. It unlinks the others, or a relay of calls would keep all. */
+/** The outer calls that still share. It unlinks the others, or a relay of calls would keep all. */
 function runningCalls(): Outer | undefined {
   const first = skipEnded(around.getStore());
   for (let outer = first; outer; outer = outer.next) outer.next = skipEnded(outer.next);
@@ -28,7 +28,7 @@ function runningCalls(): Outer | undefined {
 }
 
 function skipEnded(outer: Outer | undefined): Outer | undefined {
-  while (outer && !outer.ticket.running) outer = outer.next;
+  while (outer && !outer.ticket.canShare) outer = outer.next;
   return outer;
 }
 

@@ -27,7 +27,7 @@ export const PROBE_WAIT_LIMIT = 30_000;
 interface Ticket {
   readonly began: number;
   readonly permit: string;
-  readonly running: boolean;
+  readonly isProbing: boolean;
   readonly wasSlow: boolean;
 }
 
@@ -121,7 +121,9 @@ export class Probes {
   /** Whether all calls are admitted now, because each could be an inner call of a running probe. */
   coversCall(now: number): boolean {
     if (!this.hidesInnerCalls) return false;
-    return [...this.pending.keys()].some(({ running, began }) => running && now < began + PROBE_WAIT_LIMIT);
+    return [...this.pending.keys()].some(
+      ({ isProbing, began }) => isProbing && now < began + PROBE_WAIT_LIMIT,
+    );
   }
 
   /** Whether a call that began at `askedAt` is a sibling that must wait for a probe. */
@@ -135,7 +137,7 @@ export class Probes {
   /** Counts an overdue sibling, and returns the probe beside which it may pass, if there is one. */
   letPass(askedAt: number): Ticket | undefined {
     for (const [ticket, probe] of this.pending) {
-      if (!ticket.running || askedAt >= ticket.began + SIBLING_AGE || probe.passedSiblings >= MAX_OVERDUE)
+      if (!ticket.isProbing || askedAt >= ticket.began + SIBLING_AGE || probe.passedSiblings >= MAX_OVERDUE)
         continue;
       probe.passedSiblings++;
       return ticket;
@@ -187,7 +189,7 @@ export class Probes {
 
   /** Notes that the outcomes of all ended probes are on their way to the cluster. */
   onSent(): void {
-    for (const [{ running }, probe] of this.pending) probe.sent = !running;
+    for (const [{ isProbing }, probe] of this.pending) probe.sent = !isProbing;
   }
 
   /** Forgets the probes whose report is answered now. Returns whether there were any. */

@@ -86,6 +86,7 @@ export class CircuitState {
   readonly changes = new Signal();
   /** Identifies the last suspension, so that each is obeyed once. */
   private lastSuspension = 0;
+  private suspensionMessage: string | undefined;
   /** The state that the observers were last told. */
   private announced: State = "closed";
   /** The start of the stop, or its last call. Undefined without a stop. */
@@ -200,10 +201,16 @@ export class CircuitState {
     if (this.announced !== "open") this.at(now);
   }
 
+  /** What the cluster says about the rejections with this cause. */
+  explanationOf(cause: RejectionCause | undefined): string | undefined {
+    if (cause === "shedding") return this.view.shedding?.explanation ?? "";
+    return cause === "suspended" ? this.suspensionMessage : undefined;
+  }
+
   /** Tells the log of a rejection, if it is the first one since the circuit admitted all calls. */
   onRejection(cause: RejectionCause, now: number): void {
     if (this.rejections.why) return;
-    const why = explain(cause, this.view.shedding?.explanation);
+    const why = explain(cause, this.explanationOf(cause));
     const text = now - this.lastFailedAt <= RECENT_FAILURE && this.lastFailure?.text;
     const failure = text ? `. The last failure of this process: ${text}` : "";
     this.context.rejectionLog.note(this.rejections, `(${cause})${why ? `: ${why}` : ""}${failure}`);
@@ -251,7 +258,8 @@ export class CircuitState {
   }
 
   /** Begins a suspension, unless this one was obeyed before. */
-  suspend({ revision, reason, remaining_ms: remaining }: wire.Suspension, now: number): void {
+  suspend({ revision, reason, message, remaining_ms: remaining }: wire.Suspension, now: number): void {
+    this.suspensionMessage = message;
     if (revision === this.lastSuspension) return;
     this.suspended = true;
     this.lastSuspension = revision;

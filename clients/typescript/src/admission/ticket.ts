@@ -5,6 +5,7 @@
  * docs/internals/mechanisms.md.
  */
 
+import type { Measurement } from "../base/hooks.js";
 import type { Probes } from "./probes.js";
 import type { View } from "./view.js";
 
@@ -19,7 +20,7 @@ export class Ticket {
   /** For a probe: the probes of its half-open period. */
   probes: Probes | undefined;
   /** For an overdue sibling: the ticket of its probe. */
-  beside: { readonly running: boolean } | undefined;
+  beside: { readonly isProbing: boolean } | undefined;
   /** The outer call whose slot this call shares. */
   slotOwner: Ticket | undefined;
   /** The failures of the inner calls that have shared this call's slot. */
@@ -44,6 +45,15 @@ export class Ticket {
   slowAt = Infinity;
   wasSlow = false;
   endedAt = 0;
+  /** Whether an adaptive circuit has admitted the call as probe traffic. */
+  isProbeTraffic = false;
+  /** For a stream: when the caller got it, and when the caller first asked for an item. */
+  returnedAt = Infinity;
+  readAt = Infinity;
+  /** The times of a stream's first and last item, and whether they have counted as a success. */
+  items: { readonly firstAt: number; lastAt: number; isCounted: boolean } | undefined;
+  /** Passes the outcome to OpenTelemetry, if that is on. */
+  measure: Measurement | undefined;
 
   constructor(
     /** The generation that has admitted the call. Undefined without a view. */
@@ -52,9 +62,14 @@ export class Ticket {
     readonly cluster: string,
     /** When the call was admitted. */
     readonly began: number,
-    /** The id of the permit, or "" if the call has none. */
-    readonly permit = "",
+    /** The id of the permit, or "" if the call has none or its stream has used it up. */
+    public permit = "",
   ) {}
+
+  /** Whether the call is a probe without an outcome. A stream can go on after its probe. */
+  get isProbing(): boolean {
+    return this.running && !!this.probes;
+  }
 
   /** Whether the call is a probe, an overdue sibling, or has a slot of its own. */
   get canShare(): boolean {
@@ -63,7 +78,12 @@ export class Ticket {
 
   /** Whether the rejection of an inner call would make a probe fail or be cancelled. */
   get isOfProbe(): boolean {
-    return !!this.probes || !!this.beside?.running;
+    return !!this.probes || !!this.beside?.isProbing;
+  }
+
+  /** How long the caller has left its stream unread. That time is not the dependency's latency. */
+  unreadTime(now: number): number {
+    return Math.max(Math.min(this.readAt, now) - this.returnedAt, 0);
   }
 
   /**

@@ -6,7 +6,7 @@
  * are usually `Infinity`.
  */
 
-import type { State } from "../base/errors.js";
+import type { SheddingCause, State } from "../base/errors.js";
 import * as wire from "../base/wire.js";
 
 /** The longest open period of the offline breaker, for an adaptive circuit that is `missing`. */
@@ -20,6 +20,7 @@ export interface Shedding {
   readonly share: number;
   /** Why the circuit sheds calls. */
   readonly explanation: string | undefined;
+  readonly cause: SheddingCause | undefined;
   /** Marks a stop. */
   readonly isDown: boolean;
   /** A rejected call is told to try again after about this time. */
@@ -58,6 +59,8 @@ export class Reporting {
   readonly order: boolean;
   /** Whether reports must state the number of running calls, and the durations of calls. */
   readonly load: boolean;
+  /** Whether the first item of a stream counts as a success. */
+  readonly firstItems: boolean;
   /** Whether the client must count the calls since the last regular report. */
   readonly needsPeriod: boolean;
 
@@ -74,6 +77,7 @@ export class Reporting {
     this.rates = report.rates ?? false;
     this.order = report.order ?? false;
     this.load = report.load ?? false;
+    this.firstItems = report.first_items ?? false;
     this.needsPeriod = this.rates || this.everyCalls < Infinity;
   }
 }
@@ -166,6 +170,7 @@ export class View {
     this.shedding = view.shedding && {
       share: view.shedding.share ?? 0,
       explanation: view.shedding.reason,
+      cause: view.rejection?.cause,
       isDown: this.admit === "all" && !!view.rejection?.down,
       retryAfter: view.rejection?.retry_after_ms ?? RETRY_SOON,
       spacing: view.rejection?.spacing_ms ?? 0,

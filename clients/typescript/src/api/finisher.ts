@@ -6,7 +6,7 @@
 import type { Gate } from "../admission/gate.js";
 import type { Ticket } from "../admission/ticket.js";
 import { attempt, RejectedError } from "../base/errors.js";
-import type { CircuitName, Outcome } from "../base/hooks.js";
+import type { CircuitName, Measurement, Outcome } from "../base/hooks.js";
 import { type ErrorSource, chainOf, isAbort, isFromBlockingCall } from "../outcome/error-source.js";
 import {
   sourceOfCallError,
@@ -36,17 +36,22 @@ export class Finisher {
     return new Finisher(this.circuit, this.classifier, true);
   }
 
+  /** Lets OpenTelemetry remember the span of an admitted call, which can end in another context. */
+  begin(gate: Gate, ticket: Ticket): void {
+    ticket.measure = gate.context.settings.telemetry?.begin(this.circuit);
+  }
+
+  /** Tells the hooks of a rejection. */
+  reject(gate: Gate, error: RejectedError): void {
+    const measure = gate.context.settings.telemetry?.begin(this.circuit);
+    this.tell(gate, measure, "rejected", 0, error.sheddingCause ?? error.rejectionCause);
+  }
+
   /** Records the end of a call, and tells the hook. */
   end(gate: Gate, ticket: Ticket, outcome: "success" | "ignored" | Failure): Outcome {
     const recorded = gate.end(ticket, outcome);
-    this.tell(gate, recorded, ticket.endedAt - ticket.began);
+    this.tell(gate, ticket.measure, recorded, ticket.endedAt - ticket.began);
     return recorded;
-  }
-
-  /** Runs the program's `onCall`. */
-  tell({ context: { settings } }: Gate, outcome: Outcome, duration: number): void {
-    const { onCall } = settings;
-    if (onCall) settings.log.guard("onCall", () => onCall(this.circuit, outcome, duration));
   }
 
   /** Counts a call whose function has returned. A response or a query can be no success. */
@@ -78,7 +83,8 @@ export class Finisher {
     const { settings, clock } = gate.context;
     const now = clock.now();
     ticket.probes?.onCancelled(ticket, now);
-    const limit = this.classifier.dropLimit(settings);
+    // A reader may leave a stream at any time.
+    const limit = ticket.items ? undefined : this.classifier.dropLimit(settings);
     ticket.isAbandoned = limit === undefined;
     if (limit === undefined || now - ticket.began < limit) return this.end(gate, ticket, "ignored");
     const reason = `cancelled after the drop limit of ${limit} ms`;
@@ -108,6 +114,18 @@ export class Finisher {
     if (kind === "aborted") this.cancel(gate, ticket);
     else this.end(gate, ticket, kind === "failure" ? this.describe(gate, error, source) : kind);
     return kind;
+  }
+
+  private tell(
+    gate: Gate,
+    measure: Measurement | undefined,
+    outcome: Outcome,
+    duration: number,
+    cause?: string,
+  ): void {
+    const { onCall, log } = gate.context.settings;
+    if (measure) log.guard("OpenTelemetry", () => measure(outcome, duration, cause));
+    if (onCall) log.guard("onCall", () => onCall(this.circuit, outcome, duration));
   }
 
   private describe(

@@ -5,27 +5,26 @@ import type { Gate } from "../admission/gate.js";
 import type { Ticket } from "../admission/ticket.js";
 import { RejectedError, type TimeoutError } from "../base/errors.js";
 import { either } from "../base/signals.js";
-import { type Circumstances, isCausedBy } from "../outcome/classifier.js";
 import type { Judgement } from "../outcome/response.js";
-import type { Finisher, Verdict } from "./finisher.js";
+import { bodyFollowerOf } from "./bodies.js";
+import type { Verdict } from "./finisher.js";
+import { iterationFollowerOf } from "./iterators.js";
+import { Stream, type StreamPlan } from "./stream.js";
 import type { Running, Timeouts } from "./timeouts.js";
 
 /** What the calls of one breaker have in common. */
-export interface Plan<Result> {
-  readonly finisher: Finisher;
+export interface Plan<Result> extends StreamPlan {
   readonly action: (...args: never[]) => Result | PromiseLike<Result>;
   readonly timeouts: Timeouts | undefined;
   /** The action gets a signal before its arguments. A signal costs more than the rest of a call. */
   readonly wantsSignal: boolean;
-  /** The caller's signal is an option of the call. It ends a wait, and aborts the action's one. */
-  readonly obeysSignal: boolean;
+  /** The call is known to be a stream, so `streamTimeout` also limits the wait for the action. */
+  readonly isStream: boolean;
   readonly observer?: Observer<Result>;
   /** An adapter's rule for results. The caller also gets one that is a failure. */
   readonly judge?: ((result: Result) => Judgement) | undefined;
   /** Gives an adapter a function that it runs when a part of the body arrives. */
   readonly onStart?: ((onDelivery: () => void) => void) | undefined;
-  /** Whether the error that ends the call is the caller's own, whatever it looks like. */
-  readonly isMistake?: (() => boolean) | undefined;
 }
 
 /** The methods of an observer run in the async context of the caller, also after a timeout. */
@@ -37,9 +36,6 @@ export interface Observer<Result> {
   onRejection(error: RejectedError, args: unknown[]): Promise<Result>;
 }
 
-/** The generators of which a step was seen. Nothing else tells that one has started. */
-const started = new WeakSet<AsyncGenerator>();
-
 export function guard<Result>(
   gate: Gate,
   plan: Plan<Result>,
@@ -47,7 +43,8 @@ export function guard<Result>(
   args: unknown[],
   signal: AbortSignal | undefined,
 ): Promise<Result> {
-  const answer = admit(gate, plan.timeouts?.limit ?? Infinity, signal, plan.obeysSignal);
+  const timeout = Math.min(plan.timeouts?.limit ?? Infinity, plan.isStream ? plan.streamTimeout : Infinity);
+  const answer = admit(gate, timeout, signal, plan.obeysSignal);
   if (!(answer instanceof Promise)) return obey(gate, answer, plan, context, args, signal);
   return answer.then((decision) => obey(gate, decision, plan, context, args, signal));
 }
@@ -62,13 +59,15 @@ function obey<Result>(
 ): Promise<Result> {
   const { finisher, timeouts, observer, obeysSignal } = plan;
   if (ticket instanceof RejectedError) {
-    finisher.tell(gate, "rejected", 0);
+    finisher.reject(gate, ticket);
     return observer ? observer.onRejection(ticket, args) : Promise.reject(ticket);
   }
-  plan.onStart?.(() => noteDelivery(gate, ticket));
+  finisher.begin(gate, ticket);
   const tooLate = !!signal?.aborted;
   const controller = plan.wantsSignal ? new AbortController() : undefined;
   const all = controller ? [either(controller.signal, obeysSignal && signal), ...args] : args;
+  const stream = plan.isStream ? new Stream(gate, ticket, plan, args, signal, controller) : undefined;
+  plan.onStart?.(() => stream?.item());
   let running: Running | undefined;
   const outcome = timeouts
     ? new Promise<Result>((resolve, reject) => {
@@ -76,14 +75,21 @@ function obey<Result>(
         invoke(gate, ticket, plan, context, all).then(resolve, reject);
       })
     : invoke(gate, ticket, plan, context, all);
-  return outcome.then(
+  return (stream?.limit(outcome) ?? outcome).then(
     (result) => {
       if (running) timeouts?.remove(running);
-      if (typeof result === "object" && result !== null) {
-        if (!isAsyncGenerator(result)) gate.context.unseen?.check(result, gate.name);
-        else if (!started.has(result)) {
-          return follow<Result>(result, gate, ticket, plan, { args, signal, tooLate, obeysSignal });
+      // With items, the action has read the stream itself.
+      if (typeof result === "object" && result !== null && !ticket.items) {
+        const follow = bodyFollowerOf(result) ?? iterationFollowerOf(result, gate);
+        if (follow && !plan.judge?.(result)) {
+          const latency = gate.context.clock.now() - ticket.began;
+          const followed = follow(stream ?? new Stream(gate, ticket, plan, args, signal, controller));
+          return Promise.resolve(followed).then(() => {
+            observer?.onSuccess(result, latency);
+            return result;
+          });
         }
+        gate.context.unseen?.check(result, gate.name);
       }
       if (plan.judge) finisher.endAs(gate, ticket, plan.judge(result));
       else finisher.endWithResult(gate, ticket, result);
@@ -100,9 +106,10 @@ function obey<Result>(
         mistaken: !!plan.isMistake?.(),
       });
       const latency = ticket.endedAt - ticket.began;
-      if (running?.error && error === running.error) {
+      const timeout = running?.error ?? stream?.error;
+      if (timeout && error === timeout) {
         controller?.abort(error);
-        observer?.onTimeout(running.error, latency, args);
+        observer?.onTimeout(timeout, latency, args);
       }
       if (!observer) throw error;
       return observer.onError(error, verdict, latency, args);
@@ -125,54 +132,4 @@ function invoke<Result>(
   } finally {
     gate.recorder.excuseBlocking(ticket);
   }
-}
-
-/** An item of a stream or a part of a body is an answer. */
-function noteDelivery(gate: Gate, ticket: Ticket): void {
-  if (!ticket.hasAnswer) gate.state.unanswered.onAnswer(ticket);
-}
-
-function isAsyncGenerator(result: object): result is AsyncGenerator {
-  try {
-    const tag = (result as { [Symbol.toStringTag]?: unknown })[Symbol.toStringTag];
-    // The end of a frozen generator would never be seen.
-    return tag === "AsyncGenerator" && Object.isExtensible(result);
-  } catch {
-    // A getter has thrown.
-    return false;
-  }
-}
-
-/** A generator works while its caller iterates, so its call ends with the iteration. */
-function follow<Result>(
-  generator: Result & AsyncGenerator,
-  gate: Gate,
-  ticket: Ticket,
-  { finisher, observer }: Plan<Result>,
-  circumstances: Circumstances,
-): Result {
-  const step = async (
-    advance: () => Promise<IteratorResult<unknown>>,
-    thrownIn: unknown[],
-  ): Promise<IteratorResult<unknown>> => {
-    started.add(generator);
-    try {
-      const next = await (ticket.canShare ? gate.nesting.run(ticket, advance) : advance());
-      if (!next.done) noteDelivery(gate, ticket);
-      else if (ticket.running) finisher.end(gate, ticket, "success");
-      return next;
-    } catch (error) {
-      const mistaken = thrownIn.some((given) => isCausedBy(error, given));
-      if (ticket.running) finisher.endWithError(gate, ticket, error, { ...circumstances, mistaken });
-      throw error;
-    }
-  };
-  for (const name of ["next", "return", "throw"] as const) {
-    const method: (value: unknown) => Promise<IteratorResult<unknown>> = generator[name].bind(generator);
-    // With `throw`, a consumer such as `Readable.from` hands in an error of its own.
-    const value = (given: unknown): unknown => step(() => method(given), name === "throw" ? [given] : []);
-    Reflect.defineProperty(generator, name, { value, writable: true, configurable: true });
-  }
-  observer?.onSuccess(generator, 0);
-  return generator;
 }

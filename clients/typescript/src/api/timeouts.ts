@@ -20,10 +20,15 @@ export interface Running {
   clear: (() => void) | undefined;
 }
 
+/** Reads a timeout option. Returns `Infinity` if it is off. Throws a `ConfigError` if invalid. */
+export function limitOf(option: string, value: number | false): number {
+  return (value !== false && checkNumber(option, value, 0, MAX_TIMEOUT)) || Infinity;
+}
+
 /** Reads the option `timeout`. Throws a `ConfigError` if it is invalid. */
 export function timeoutsOf(timeout: number | false, shared = true): Timeouts | undefined {
-  const limit = timeout === false ? 0 : checkNumber("timeout", timeout, 0, MAX_TIMEOUT);
-  return limit > 0 ? new Timeouts(limit, shared) : undefined;
+  const limit = limitOf("timeout", timeout);
+  return limit < Infinity ? new Timeouts(limit, shared) : undefined;
 }
 
 export class Timeouts {

@@ -31,7 +31,10 @@ export type Condition = "healthy" | "failing" | "limited" | "down" | "forced";
 export type RejectionCause =
   "open" | "half_open" | "forced" | "suspended" | "shedding" | "ramp" | "hold" | "offline" | "unanswered";
 
-const EXPLANATIONS = {
+/** Why an adaptive circuit sheds calls. `yielding`: this service gives way to the others. */
+export type SheddingCause = "outage" | "overload" | "quota" | "yielding";
+
+const EXPLANATIONS: Partial<Record<RejectionCause, string>> = {
   open: "its calls have failed, or somebody has opened it",
   half_open: "it admits only probes",
   forced: "an operator has forced the circuit open",
@@ -59,21 +62,23 @@ export class RejectedError extends BramaError {
     readonly retryAfter?: number,
     /** The message names the cause instead of the state. */
     cause?: RejectionCause,
-    /** What the message says about shedding. */
-    shedding = reason,
+    /** The cluster's explanation, which replaces the usual one in the message. */
+    explanation = cause === "shedding" ? reason : undefined,
+    /** Set if `rejectionCause` is `shedding`, unless the nodes are older than 0.15.0. */
+    readonly sheddingCause?: SheddingCause,
   ) {
-    const why = cause && explain(cause, shedding);
+    const why = cause && explain(cause, explanation);
     super(`the circuit ${circuit} (${cause ?? state}) rejected the call${why ? `: ${why}` : ""}`);
     this.rejectionCause = cause ?? (state === "half_open" ? state : "open");
   }
 }
 
-/** @internal Explains a cause. Brama writes the reason of shedding, so that is not private. */
-export function explain(cause: RejectionCause, shedding: string | undefined): string | undefined {
-  return cause === "shedding" ? shedding : EXPLANATIONS[cause];
+/** @internal Explains a cause. The cluster writes `explanation`, so it has no private data. */
+export function explain(cause: RejectionCause, explanation: string | undefined): string | undefined {
+  return explanation ?? EXPLANATIONS[cause];
 }
 
-/** A call has passed the `timeout` of its breaker or circuit, in milliseconds. */
+/** A call has passed its `timeout` or its `streamTimeout`, in milliseconds. */
 export class TimeoutError extends BramaError {
   override readonly name = "TimeoutError";
   readonly code = "ETIMEDOUT";

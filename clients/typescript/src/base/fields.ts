@@ -93,3 +93,8 @@ export function isError(value: unknown): boolean {
 export function asObject(value: unknown): object | undefined {
   return isObject(value) ? value : undefined;
 }
+
+/** Gives an object a method of its own, which is not enumerable. A frozen object stays as it is. */
+export function define(owner: object, name: PropertyKey, method: unknown): void {
+  Reflect.defineProperty(owner, name, { value: method, writable: true, configurable: true });
+}

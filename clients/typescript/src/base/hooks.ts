@@ -9,6 +9,16 @@ export interface CircuitName {
   readonly scope: string | undefined;
 }
 
+/** @internal Takes the end of one call. `cause` is that of a rejection. */
+export type Measurement = (outcome: Outcome, duration: number, cause?: string) => void;
+
+/** @internal What opentelemetry.ts adds to a client. */
+export interface Telemetry {
+  /** Runs in the caller's async context, when its call is admitted or rejected. */
+  begin(circuit: CircuitName): Measurement;
+  onConnectivity(online: boolean): void;
+}
+
 /** How failures are described. If a function throws, the client logs that and uses its default. */
 export interface FailureOptions {
   /** The reason that the fleet reads for a failure. It still loses its secrets. */

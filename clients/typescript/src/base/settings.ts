@@ -11,6 +11,7 @@ import {
   FAILURE_OPTIONS,
   type FailureOptions,
   type Outcome,
+  type Telemetry,
 } from "./hooks.js";
 import { Log, type Logger } from "./log.js";
 
@@ -108,6 +109,7 @@ export class Settings {
   readonly failures: FailureOptions;
   readonly onCall: ClientOptions["onCall"];
   readonly onConnectivity: ClientOptions["onConnectivity"];
+  telemetry: Telemetry | undefined;
   readonly log: Log;
   /** The absolute paths of the credentials. */
   readonly files: Record<"ca" | "cert" | "key" | "token", string | undefined>;

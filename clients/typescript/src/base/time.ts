@@ -8,7 +8,7 @@ import { performance } from "node:perf_hooks";
 import * as timers from "node:timers";
 
 const MAX_DELAY = 2 ** 31 - 1;
-const { setTimeout: start, clearTimeout: clear } = timers;
+const { setTimeout: start, clearTimeout: clear, setImmediate: immediately } = timers;
 /** The async context in which the package was loaded. */
 const background = new AsyncResource("brama");
 
@@ -31,6 +31,11 @@ export function detached<T>(work: () => T): T {
 /** Runs `work` after the current task, outside the caller's async context. */
 export function soon(work: () => void): void {
   detached(() => void Promise.resolve().then(work));
+}
+
+/** Resolves after the event loop has handled the input that has already arrived. */
+export function nextTurn(): Promise<void> {
+  return new Promise((resolve) => immediately(resolve));
 }
 
 /** A delay that timers accept. */

@@ -1,6 +1,6 @@
 /** The messages: "Encoding" in docs/internals/protocol.md. fleet.proto documents the fields. */
 
-import type { Condition, State } from "./errors.js";
+import type { Condition, SheddingCause, State } from "./errors.js";
 
 export interface Name {
   scope?: string;
@@ -61,6 +61,7 @@ export interface Reporting {
   rates?: boolean;
   order?: boolean;
   load?: boolean;
+  first_items?: boolean;
 }
 
 export interface Limit {
@@ -90,6 +91,7 @@ export interface Suspension {
   sessions?: string[];
   remaining_ms?: number;
   reason?: string;
+  message?: string;
 }
 
 export interface View {
@@ -106,6 +108,7 @@ export interface View {
   shedding?: { share?: number; reason?: string };
   rejection?: {
     down?: boolean;
+    cause?: SheddingCause;
     retry_after_ms?: number;
     reason?: string;
     spacing_ms?: number;
@@ -162,6 +165,7 @@ export interface Item extends Tally {
   consecutive?: Counts;
   facts?: FailureFacts[];
   client_errors?: Counts;
+  streams?: Counts;
   unanswered?: { running: number; cancelled: number };
   reason?: string;
   retry_after_ms?: number | undefined;

@@ -1,8 +1,10 @@
 /**
- * Warns when a guarded function returns a stream or a query that has not run yet. The real work
- * then happens after the call has ended, so the circuit would never see its failures.
+ * Recognizes results whose real work happens after the guarded function has returned: streams, and
+ * queries that have not run yet. Warns when the circuit cannot see the failures of that work.
  */
 
+import { attempt } from "../base/errors.js";
+import { stored } from "../base/fields.js";
 import type { Log } from "../base/log.js";
 import * as wire from "../base/wire.js";
 
@@ -13,8 +15,8 @@ const FINISHED = [Symbol.iterator, "hasNextPage", "getNextPage", "closeSync", "s
 /** What a call has returned, how it counts, and what the program should do. */
 const WARNINGS = {
   stream: [
-    "a stream",
-    "counts as a success even if that fails. Read it inside the guarded function, or guard an async generator that does `yield* stream`",
+    "a stream that is not read with `for await`",
+    "counts as a success even if that fails. Iterate over it at once, or read it inside the guarded function",
   ],
   query: ["a query that has not run", "is ignored. Execute it inside the guarded function"],
 } as const;
@@ -26,29 +28,22 @@ export class UnseenWork {
 
   constructor(private readonly log: Log) {}
 
+  /** Examines the first result of each type that the client cannot follow. */
   check(result: object, circuit: wire.Name): void {
     try {
       if (Array.isArray(result)) return;
       const type = Object.getPrototypeOf(result) as object | null;
-      if (type === Object.prototype || type === null) {
-        if (Symbol.asyncIterator in result ? isStream(result) : "stream" in result && holdsStream(result))
-          this.warn("stream", "Object", circuit);
-      } else if (!this.known.has(type)) this.learn(type, result, circuit);
+      if (type === Object.prototype || type === null || this.known.has(type)) return;
+      this.known.add(type);
+      const kind = isLazy(result) ? "stream" : isQuery(result) && "query";
+      if (kind) this.warn(kind, result, circuit);
     } catch {
       // A proxy or a getter has thrown.
     }
   }
 
-  /** Examines the first result of a type. */
-  private learn(type: object, result: object, circuit: wire.Name): void {
-    const kind = isStream(result) || isLazy(result) ? "stream" : isQuery(result) && "query";
-    // The action has read this stream to its end, but the next one can differ.
-    if (kind && "ended" in result && result.ended === true) return;
-    this.known.add(type);
-    if (kind) this.warn(kind, result.constructor.name, circuit);
-  }
-
-  private warn(kind: keyof typeof WARNINGS, type: string, circuit: wire.Name): void {
+  warn(kind: keyof typeof WARNINGS, result: object, circuit: wire.Name): void {
+    const type = attempt(() => result.constructor.name) ?? "Object";
     const key = `${kind} ${type}`;
     if (this.warned.has(key) || this.warned.size >= MAX_WARNINGS) return;
     this.warned.add(key);
@@ -72,15 +67,20 @@ export function isQuery(value: object): boolean {
   }
 }
 
-function isStream(value: object): boolean {
-  if (!(Symbol.asyncIterator in value)) return false;
-  // A call of grpc-js is a stream of Node.js too.
-  return "getPeer" in value || !FINISHED.some((name) => name in value);
+/** The async iterable that a result is or holds. It throws if the result is a proxy that does. */
+export function streamIn(result: object): AsyncIterable<unknown> | undefined {
+  if (Symbol.asyncIterator in result)
+    return isStream(result) ? (result as AsyncIterable<unknown>) : undefined;
+  // Some SDKs answer with `{ stream }`.
+  if (!("stream" in result) || Object.getPrototypeOf(result) !== Object.prototype) return undefined;
+  const held = Object(stored(result, "stream")) as object;
+  return Symbol.asyncIterator in held ? streamIn(held) : undefined;
 }
 
-/** Bedrock and Gemini answer with `{ stream }`. */
-function holdsStream(result: object): boolean {
-  return isStream(Object(Object.getOwnPropertyDescriptor(result, "stream")?.value) as object);
+function isStream(value: object): boolean {
+  if (isQuery(value) || ("ended" in value && value.ended === true)) return false;
+  // A call of grpc-js is a stream of Node.js too.
+  return "getPeer" in value || !FINISHED.some((name) => name in value);
 }
 
 /** An observable, or the result of `streamText`, whose getters would split its stream. */

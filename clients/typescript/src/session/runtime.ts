@@ -38,7 +38,7 @@ export class Runtime {
   /** The gates that have stayed at the last forgetting. */
   private kept = 0;
   /** What `onConnectivity` was told last. */
-  private online: boolean | undefined;
+  online: boolean | undefined;
   private exitFailed = false;
   private closing: Promise<boolean> | undefined;
   private readonly tasks: Tasks = {
@@ -160,6 +160,7 @@ export class Runtime {
     // Between the loss of a node and `unreachableAfter`, the client is neither.
     if (alone || !(offline || this.connected) || this.online === !offline) return;
     this.online = !offline;
+    soon(() => log.guard("OpenTelemetry", () => settings.telemetry?.onConnectivity(!offline)));
     soon(() => log.guard("onConnectivity", () => settings.onConnectivity?.(!offline)));
   }
 

@@ -117,6 +117,8 @@ export class Item {
   facts: FactCounts | undefined;
   /** The successes whose responses had a status from 400 to 499, by that status. */
   clientErrors: Map<number, number> | undefined;
+  /** The counters `first_items`, `completed` and `broken`. */
+  streams: wire.Counts | undefined;
   /** The rule that counts this item's failures: a class, a range such as `5xx`, or "". */
   rule: string | undefined;
 
@@ -132,7 +134,7 @@ export class Item {
   }
 
   get size(): number {
-    return this.summary.calls + this.summary.ignored + this.summary.rejected;
+    return this.summary.calls + this.summary.ignored + this.summary.rejected + (this.streams?.completed ?? 0);
   }
 
   get isEmpty(): boolean {
@@ -154,6 +156,11 @@ export class Item {
       counts.set(status, (counts.get(status) ?? 0) + count);
   }
 
+  countStreams(counter: string, count = 1): void {
+    const streams = (this.streams ??= {});
+    streams[counter] = (streams[counter] ?? 0) + count;
+  }
+
   /** Saves the memory of a large error text. */
   shorten(): void {
     if (this.failure?.isLarge) this.failure.prepare();
@@ -170,6 +177,7 @@ export class Item {
     if (this.permit) item.permit_id = this.permit;
     if (this.facts) item.facts = this.facts.encode((item.results ?? item).classes);
     if (this.clientErrors) item.client_errors = Object.fromEntries(this.clientErrors);
+    if (this.streams) item.streams = this.streams;
     if (this.failure) {
       item.reason = this.failure.reason;
       item.retry_after_ms = this.failure.retryAfter;
@@ -183,6 +191,11 @@ export interface Taken {
   /** The time of the item's first outcome. */
   readonly began: number;
   readonly item: wire.Item;
+}
+
+/** What an item's streams add to its successes in the totals, where each counts at its end. */
+export function streamBalance(streams: wire.Counts = {}): number {
+  return (streams.completed ?? 0) - (streams.first_items ?? 0);
 }
 
 export function withoutZeros(counts: wire.Counts): wire.Counts {

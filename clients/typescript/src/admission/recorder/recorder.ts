@@ -30,6 +30,10 @@ const STALL_PART = 0.5;
 /** A program that only returns queries must not stay half-open, so this probe in a row succeeds. */
 const MAX_UNRUN_PROBES = 3;
 
+/** A probe's stream succeeds when it has flowed for twice the longest break, within these bounds. */
+const MIN_FLOW = 3000;
+const MAX_FLOW = 30_000;
+
 const CLOSED = "the client is closed";
 
 export class Recorder {
@@ -43,6 +47,8 @@ export class Recorder {
   running = 0;
   /** The probes in a row that have returned a query which has not run. */
   private unrunProbes = 0;
+  /** While streams break: the longest time from the admission of one to its failure. */
+  private longestBreak: number | undefined;
   private readonly slowCalls: SlowCalls;
   private readonly rateAlarm = new RateAlarm(() => this.flushEarly({ regular: true }));
 
@@ -59,10 +65,11 @@ export class Recorder {
   /** Begins to watch an admitted call. */
   begin(ticket: Ticket): void {
     const { clock } = this.context;
-    const { slow } = this.state.view;
+    const { slow, shedding } = this.state.view;
     ticket.running = true;
     ticket.stalledBefore = clock.stalls.total;
     ticket.successesBefore = this.successes;
+    ticket.isProbeTraffic = !!shedding?.isDown;
     this.state.unanswered.begin(ticket);
     this.running++;
     clock.stalls.beginCall();
@@ -91,6 +98,32 @@ export class Recorder {
     if (this.context.closed) this.context.drop(1, CLOSED);
   }
 
+  /** Takes an item of a stream, and returns whether the stream has now counted as a success. */
+  item(ticket: Ticket): boolean {
+    const { clock } = this.context;
+    const now = clock.now();
+    const isFirst = !ticket.items;
+    const items = (ticket.items ??= { firstAt: now, lastAt: now, isCounted: false });
+    if (isFirst) {
+      this.state.unanswered.onAnswer(ticket);
+      this.load.end(ticket, "success", now);
+      this.slowCalls.remove(ticket, now);
+    }
+    // Only time that is lost after this item can excuse a timeout of the next one.
+    [items.lastAt, ticket.stalledBefore, ticket.waited] = [now, clock.stalls.total, 0];
+    if (items.isCounted || ticket.wasSlow || (ticket.probes && this.wasInterrupted(ticket))) return false;
+    if (isFirst) {
+      if (ticket.probes || !this.countsFirstItems) return false;
+    } else {
+      const flow = Math.min(Math.max(MIN_FLOW, 2 * (this.longestBreak ?? 0)), MAX_FLOW);
+      if (!(ticket.probes ?? ticket.isProbeTraffic) || now < items.firstAt + flow) return false;
+      this.longestBreak = undefined;
+    }
+    this.buffer.expireOld(now);
+    this.countResult(ticket, undefined, now).countStreams("first_items");
+    return (items.isCounted = true);
+  }
+
   /** Counts the end of a call, and returns the outcome as which it has counted. */
   end(ticket: Ticket, outcome: "success" | "ignored" | Failure): Outcome {
     const { state, context } = this;
@@ -103,8 +136,8 @@ export class Recorder {
     ticket.running = false;
     if (outcome === "success") this.successes++;
     if (outcome === "ignored") state.unanswered.onIgnored(ticket, now);
-    else state.unanswered.onAnswer(ticket);
-    this.load.end(ticket, outcome);
+    else if (!ticket.items) state.unanswered.onAnswer(ticket);
+    this.load.end(ticket, outcome, now);
     if (context.closed) context.drop(1, CLOSED);
     this.buffer.expireOld(now);
     this.slowCalls.remove(ticket, now);
@@ -116,9 +149,15 @@ export class Recorder {
       if (!ticket.wasSlow) this.buffer.record(ticket, "ignored", now);
       return "ignored";
     }
-    // A slow probe with a permit was reported when it became slow, so its end does not count.
-    if (!(ticket.wasSlow && ticket.permit)) {
-      this.countResult(ticket, failure, now);
+    const isBroken = failure && ticket.items && !state.isExemptClientError(failure);
+    if (isBroken) this.longestBreak = Math.max(this.longestBreak ?? 0, now - ticket.began);
+    if (!failure && ticket.items?.isCounted && this.countsFirstItems) {
+      // The end of an old stream says nothing about new calls, so it must not hide their failures.
+      this.buffer.old.countStreams("completed");
+    } else if (!(ticket.wasSlow && ticket.permit)) {
+      // A slow probe with a permit was reported when it became slow, so its end does not count.
+      const item = this.countResult(ticket, failure, now);
+      if (isBroken) item.countStreams("broken");
       // The result can have opened or closed the breaker. `at` tells the program's observers.
       if (state.breaker) state.at(now);
     }
@@ -149,11 +188,18 @@ export class Recorder {
     this.rateAlarm.clear();
   }
 
+  /** Streams are judged by their first item while they work, and by their end while they break. */
+  private get countsFirstItems(): boolean {
+    const { view, report } = this.state;
+    if (this.longestBreak !== undefined) return false;
+    return this.context.standalone ? !view.offline.rate : !view.missing && report.firstItems;
+  }
+
   /** Whether the policy ignores the failure's class, or lost time excuses its timeout. */
   private ignores(ticket: Ticket, { errorClass, isTimeout }: Failure): boolean {
     if (this.state.view.classes.ignores(errorClass)) return true;
     const lost = ticket.waited + this.context.clock.stalls.total - ticket.stalledBefore;
-    const whole = ticket.waited + ticket.endedAt - ticket.began;
+    const whole = ticket.waited + ticket.endedAt - (ticket.items?.lastAt ?? ticket.began);
     const exceeds = (time: number, part: number): boolean => time >= LOST_TIME && time > part * whole;
     return isTimeout && (exceeds(ticket.waited, WAIT_PART) || exceeds(lost, STALL_PART));
   }
@@ -164,7 +210,7 @@ export class Recorder {
   }
 
   /** Counts a success or a failure, and asks for an early report if the view wants one. */
-  private countResult(ticket: Ticket, failure: Failure | undefined, now: number): void {
+  private countResult(ticket: Ticket, failure: Failure | undefined, now: number): Item {
     const { state, context } = this;
     const { report, view } = state;
     const kind = failure ? "failures" : "successes";
@@ -187,24 +233,27 @@ export class Recorder {
     // A client error neither counts as a consecutive failure, nor ends those.
     const isExempt = !!failure && state.isExemptClientError(failure);
     recordOffline(state, ticket, failure, isExempt, now);
-    // The rest is for ordinary calls of the current generation, or without a view.
+    // The rest is for calls of the current generation, or without a view.
     const current = ticket.generation === view.generation && ticket.cluster === state.cluster;
-    if (ticket.permit || !(current || ticket.generation === undefined) || this.wasInterrupted(ticket)) return;
+    if (!(current || ticket.generation === undefined) || this.wasInterrupted(ticket)) return item;
+    if (!failure) this.longestBreak = undefined;
+    if (ticket.permit) return item;
 
     if (failure ? report.failures : this.reportNextSuccess) this.flushEarly();
     else if (sampled && report.share !== undefined) this.flushEarly({ canWait: true });
     if (failure) {
       // The cluster must learn at once when the failures end. Otherwise sampling tells it.
       this.reportNextSuccess ||= report.failures && report.share === undefined;
-      if (isExempt) return;
+      if (isExempt) return item;
       if (countConsecutiveFailure(context, state, item, failure, sampled, now)) this.flushEarly();
     } else {
       this.reportNextSuccess = false;
       if (state.runs.size > 0) state.runs.clear();
     }
-    if (!view.offline.rate) return;
+    if (!view.offline.rate) return item;
     if (report.rates && current && !context.alone) this.rateAlarm.add(!!failure, view.offline, now);
     feedOfflineWindow(state, failure, now);
+    return item;
   }
 
   private countSlow(ticket: Ticket, now: number): void {

@@ -11,7 +11,7 @@ import type { GateContext } from "../context.js";
 import type { CircuitState } from "../state.js";
 import type { Ticket } from "../ticket.js";
 import { FactCounts } from "./fact-counts.js";
-import { Item, type Kind, KINDS, type Taken, withoutZeros } from "./outcomes.js";
+import { Item, type Kind, KINDS, streamBalance, type Taken, withoutZeros } from "./outcomes.js";
 
 const MAX_ITEMS = 128;
 /** The most bytes of facts in all items of a circuit, so that they still fit into one request. */
@@ -63,8 +63,10 @@ export class ReportBuffer {
   /** The counts of all that waits, by kind. */
   get counts(): wire.Counts {
     const all = [...this.full, this.totals, ...this.items];
+    const count = ({ summary, streams }: Item, kind: Kind): number =>
+      summary[kind] + (kind === "successes" ? streamBalance(streams) : 0);
     return withoutZeros(
-      Object.fromEntries(KINDS.map((kind) => [kind, all.reduce((sum, item) => sum + item.summary[kind], 0)])),
+      Object.fromEntries(KINDS.map((kind) => [kind, all.reduce((sum, item) => sum + count(item, kind), 0)])),
     );
   }
 
@@ -86,7 +88,7 @@ export class ReportBuffer {
         : this.itemFor(generation, permit, failure && view.classes.ruleOf(failure.errorClass), now, failure);
     item.add(kind, failure, wasSlow);
     if (failure?.facts) {
-      const duration = report.load ? now - ticket.began : undefined;
+      const duration = report.load && !ticket.items ? now - ticket.began : undefined;
       (item.facts ??= new FactCounts()).add(failure, duration, () => this.hasCapacityForFacts());
     }
     // The item is never sent, and would keep the error's text in memory for ever.
@@ -153,6 +155,7 @@ export class ReportBuffer {
       if (item.facts)
         (old.facts ??= new FactCounts()).addAll(item.facts, (name) => item.results.hasClass(name));
       for (const [status, count] of item.clientErrors ?? []) old.countClientErrors(status, count);
+      for (const [counter, count] of Object.entries(item.streams ?? {})) old.countStreams(counter, count);
       old.hasSlow ||= item.hasSlow;
       item.shorten();
       old.failure = item.failure ?? old.failure;

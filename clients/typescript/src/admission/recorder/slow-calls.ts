@@ -26,12 +26,12 @@ export class SlowCalls {
   /** Stops watching a call, and counts it if it has become slow before the timer fired. */
   remove(ticket: Ticket, now: number): void {
     if (ticket.slowAt === Infinity || !this.running.delete(ticket)) return;
-    if (now >= this.dueAt(ticket)) this.onSlow(ticket, now);
+    if (now >= this.dueAt(ticket, now)) this.onSlow(ticket, now);
   }
 
-  /** When the call becomes slow, with the stalls since its start added. */
-  private dueAt(ticket: Ticket): number {
-    return ticket.slowAt + this.clock.stalls.total - ticket.stalledBefore;
+  /** When the call becomes slow, with the time added for which the dependency is not to blame. */
+  private dueAt(ticket: Ticket, now: number): number {
+    return ticket.slowAt + this.clock.stalls.total - ticket.stalledBefore + ticket.unreadTime(now);
   }
 
   private checkAt(at: number, now: number): void {
@@ -44,7 +44,7 @@ export class SlowCalls {
     const now = this.clock.now();
     this.check = undefined;
     for (const ticket of this.running) {
-      if (now < this.dueAt(ticket)) this.checkAt(this.dueAt(ticket), now);
+      if (now < this.dueAt(ticket, now)) this.checkAt(this.dueAt(ticket, now), now);
       else this.remove(ticket, now);
     }
   }
