@@ -9,7 +9,7 @@ from pathlib import Path
 
 from conformance.cluster import Cluster
 
-from . import calls, fleets, table
+from . import calls, fleets, node_example, table
 from .databases import Databases
 from .library import Library, libraries, start_driver
 from .table import Row
@@ -94,6 +94,8 @@ def main() -> bool:
         if options.print:
             print(table.show(observed))
             return True
+        if "typescript" in options.languages and not options.only:
+            node_example.check(cluster)
         own_tables = [_FOLDER / language / "expected.txt" for language in options.languages]
         rows = [
             row for path in ([options.table] if options.table else own_tables) for row in table.read(path)

@@ -62,9 +62,7 @@ export const LIBRARIES: Record<string, Library> = {
     async create(baseURL, timeout) {
       const { OpenAI } = await import("openai");
       const { completions } = new OpenAI({ baseURL, apiKey: KEY, timeout, maxRetries: 0 }).chat;
-      async function* chunks(): AsyncGenerator {
-        yield* await completions.create({ ...CHAT, stream: true });
-      }
+      const chunks = (): Promise<AsyncIterable<unknown>> => completions.create({ ...CHAT, stream: true });
       return async (circuit, { stream }) => {
         if (stream) for await (const _chunk of await circuit.call(chunks));
         else await circuit.call(() => completions.create(CHAT));
