@@ -151,8 +151,16 @@ class Driver:
             self._calls[call] = Context().run(self._circuit(name).guard().__enter__)
         except brama.Rejected as rejected:
             ms = rejected.retry_after and rejected.retry_after * 1000
-            return {"admitted": False, "reason": rejected.reason, "retry_after_ms": ms}
+            return {
+                "admitted": False,
+                "reason": rejected.reason,
+                "retry_after_ms": ms,
+                "shedding_cause": rejected.shedding_cause,
+            }
         return {"admitted": True}
+
+    def item(self, call: str) -> None:
+        self._calls[call].item()
 
     def ready_in(self, name: Json) -> Json:
         return {"ready_in_ms": math.ceil(self._circuit(name).ready_in() * 1000)}

@@ -225,6 +225,38 @@ def test_calls_of_grpc_aio_count_at_their_end(brama_client: Client, intercepted:
     asyncio.run(main())
 
 
+def test_the_messages_of_grpc_are_items(brama_client: Client) -> None:
+    circuit, done = brama_client.circuit("pay", stream_timeout=2), threading.Event()
+
+    def answers(_: bytes, _context: Any) -> Iterator[bytes]:
+        yield b"first"
+        done.wait(60)
+
+    async def read_async(target: str) -> None:
+        async with grpc.aio.insecure_channel(target) as channel:
+            async for _ in circuit.call(channel.unary_stream("/Bank/Read"), b""):
+                pass
+
+    methods = {"Read": grpc.unary_stream_rpc_method_handler(answers)}
+    with ThreadPoolExecutor(2) as pool:
+        server = grpc.server(pool, [grpc.method_handlers_generic_handler("Bank", methods)])
+        target = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
+        server.start()
+        try:
+            with grpc.insecure_channel(target) as channel:
+                messages = brama_client.circuit("pay").call(channel.unary_stream("/Bank/Read"), b"")
+                assert next(messages) == b"first"
+                assert circuit._gate().recorder.buffer.old.streams == {"first_items": 1}
+                with pytest.raises(CallTimeout, match="no item"):
+                    asyncio.run(read_async(target))
+                done.set()
+                assert list(messages) == []
+        finally:
+            done.set()
+            server.stop(None).wait()
+    until(lambda: totals(circuit), (1, 1, 0, 0))
+
+
 def test_a_stream_of_grpc_ends_when_its_reader_drops_it(brama_client: Client) -> None:
     circuit, ended = brama_client.circuit("pay"), threading.Event()
 

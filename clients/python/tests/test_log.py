@@ -7,7 +7,6 @@ import re
 from collections.abc import AsyncIterator
 from functools import partial
 
-import botocore.eventstream
 import botocore.response
 import pytest
 from starlette.responses import StreamingResponse
@@ -15,6 +14,13 @@ from twisted.internet import defer
 
 from brama import Client, Rejected
 from support import reason_of, totals
+
+
+class EventStream:
+    """The client cannot observe an object with slots."""
+
+    __slots__ = ()
+    __next__ = int
 
 
 def warned_of(client: Client, results: list[object], caplog: pytest.LogCaptureFixture) -> list[str]:
@@ -38,16 +44,25 @@ def test_unseen_work_warns_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setenv("BRAMA_WARN_UNSEEN", variable)
-    results = 2 * [botocore.eventstream.EventStream(None, None, None, "Converse"), defer.Deferred()]
+    results = 2 * [EventStream(), defer.Deferred()]
     client = Client(standalone=True, warn_unseen=setting)
     assert warned_of(client, results, caplog) == warns * ["EventStream", "Deferred"]
 
 
-def test_a_stream_from_a_coroutine_warns(brama_client: Client, caplog: pytest.LogCaptureFixture) -> None:
+def test_only_a_started_generator_warns(brama_client: Client, caplog: pytest.LogCaptureFixture) -> None:
     async def chunks() -> AsyncIterator[str]:
         yield "text"
+        raise OSError
 
-    asyncio.run(brama_client.circuit("model").call_async(asyncio.sleep, 0, chunks()))
+    async def main() -> None:
+        circuit = brama_client.circuit("model")
+        with pytest.raises(OSError):  # noqa: PT011
+            _ = [chunk async for chunk in await circuit.call_async(asyncio.sleep, 0, chunks())]
+        assert (caplog.text, totals(circuit)) == ("", (0, 1, 0, 0))
+        await anext(started := chunks())
+        assert await circuit.call_async(asyncio.sleep, 0, started) is started
+
+    asyncio.run(main())
     assert "async_generator: open it and read it to its end inside" in caplog.text
 
 
@@ -57,7 +72,7 @@ def test_finished_results_do_not_warn(brama_client: Client, caplog: pytest.LogCa
 
 
 def test_warnings_are_bounded(brama_client: Client, caplog: pytest.LogCaptureFixture) -> None:
-    streams = [type(f"Stream{number}", (), {"__next__": int})() for number in range(70)]
+    streams = [type(f"Stream{number}", (), {"__next__": int, "__slots__": ()})() for number in range(70)]
     assert len(warned_of(brama_client, streams, caplog)) == 64
 
 

@@ -15,24 +15,9 @@ from support import README_EXAMPLES
 PACKAGE = Path(__file__).parent.parent
 # test_sdks.py has a server for the one that is left out.
 EXAMPLES = [example for example in README_EXAMPLES if "import openai" not in example]
-METRICS = """
-def test_the_metrics_reach_the_sdk():
-    import time
-    from opentelemetry.sdk.metrics import MeterProvider, export
-    metrics.set_meter_provider(MeterProvider([reader := export.InMemoryMetricReader()]))
-    measured.circuit("measured").call(int)
-    points = {}
-    while "brama.online" not in points:
-        time.sleep(0.01)
-        for metric in reader.get_metrics_data().resource_metrics[0].scope_metrics[0].metrics:
-            points[metric.name] = metric.data.data_points[0]
-    duration = points["brama.call.duration"]
-    assert duration.attributes == {"circuit": "measured", "scope": "", "outcome": "success"}
-    assert (duration.count, duration.explicit_bounds[0], duration.explicit_bounds[-1]) == (1, 0.005, 10)
-
+HANDLER = """
 def test_a_rejection_becomes_a_503(brama_client):
     import asyncio
-    from opentelemetry.sdk.trace import TracerProvider
     from starlette.applications import Starlette
     from starlette.routing import Route
 
@@ -46,10 +31,8 @@ def test_a_rejection_becomes_a_503(brama_client):
     app = Starlette(routes=[Route("/", pay)])
     app.add_exception_handler(brama.Rejected, unavailable)
     payments.open(expiry=1000.5)
-    with TracerProvider().get_tracer("test").start_as_current_span("request") as span:
-        response = asyncio.run(get())
+    response = asyncio.run(get())
     assert (response.status_code, 900 < int(response.headers["Retry-After"]) <= 1001) == (503, True)
-    assert span.attributes == {"brama.circuit": "payments", "brama.rejection.cause": "open"}
 """
 
 
@@ -81,6 +64,6 @@ def test_the_readme_works_after_an_installation(source: str, tmp_path: Path, clu
     expected = {"circuit": {"totals": {"successes": 1}, "policy": {"adaptive": True}}}
     until(lambda: cluster.request("GET", "/v1/circuits/payments"), expected)
 
-    (tmp_path / "test_readme.py").write_text("\n".join([*EXAMPLES, METRICS]))
-    assert "3 passed" in run(sys.executable, "-m", "pytest", "test_readme.py")
+    (tmp_path / "test_readme.py").write_text("\n".join([*EXAMPLES, HANDLER]))
+    assert "2 passed" in run(sys.executable, "-m", "pytest", "test_readme.py")
     assert cluster.request("GET", "/v1/circuits/payments")["circuit"]["state"] == "closed"

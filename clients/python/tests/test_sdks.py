@@ -1,9 +1,10 @@
 """botocore and openai against a server. The end of a request's path or text chooses the answer."""
 
+import asyncio
 import json
 import threading
 from collections.abc import Iterator
-from contextlib import closing, suppress
+from contextlib import closing, contextmanager, suppress
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 
@@ -99,6 +100,55 @@ def test_bad_requests_to_a_model_open_nothing(
     recipe["show_answer"]("a question")
     assert next(recipe["model"].call(recipe["read_answer"], "hang")) == "Hello"
     assert (capsys.readouterr().out, totals(recipe["model"])) == ("Hello", (2, 8, 0, 0))
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_returned_stream_counts_at_its_end(
+    brama_client: Client, service: str, is_async: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    circuit = brama_client.circuit("model")
+    options = {"base_url": service, "api_key": "test", "max_retries": 0}
+
+    def question(wish: str) -> dict[str, Any]:
+        return {"model": "model", "messages": [{"role": "user", "content": wish}], "stream": True}
+
+    def read(wish: str) -> object:
+        with (
+            openai.OpenAI(**options) as ai,
+            circuit.call(ai.chat.completions.create, **question(wish)) as chunks,
+        ):
+            assert isinstance(chunks, openai.Stream)
+            return next(chunks) if wish == "hang" else list(chunks)
+
+    async def read_async(wish: str) -> object:
+        async with (
+            openai.AsyncOpenAI(**options) as ai,
+            await circuit.call_async(ai.chat.completions.create, **question(wish)) as chunks,
+        ):
+            return await anext(chunks) if wish == "hang" else [chunk async for chunk in chunks]
+
+    def ask(wish: str) -> object:
+        return asyncio.run(read_async(wish)) if is_async else read(wish)
+
+    with pytest.raises(openai.APIError):
+        ask("event")
+    assert totals(circuit) == (0, 1, 0, 0)
+    assert ask("a question")
+    assert ask("hang")
+    assert (totals(circuit), "cannot see" in caplog.text) == ((2, 1, 0, 0), False)
+
+
+def test_an_error_event_counts_in_the_block_of_a_context_manager(recipe: dict[str, Any]) -> None:
+    @contextmanager
+    def session() -> Iterator[None]:
+        yield
+
+    connect = recipe["model"](session)
+    with pytest.raises(openai.APIError), connect():
+        list(recipe["read_answer"]("event"))
+    with pytest.raises(openai.BadRequestError), connect():
+        list(recipe["read_answer"]("400"))
+    assert totals(recipe["model"]) == (0, 1, 1, 0)
 
 
 def test_a_wrapper_does_not_carry_the_body(recipe: dict[str, Any], brama_client: Client) -> None:

@@ -1,7 +1,7 @@
 """The public classes of a circuit: its guards, its commands and its status."""
 
-from collections.abc import Awaitable, Callable
-from contextlib import AbstractContextManager
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR, iscoroutinefunction
 from math import inf
@@ -13,6 +13,8 @@ from ._api import commands, ready
 from ._api.attempt import Attempt, caller_of, waiting
 from ._api.decorator import decorate, run
 from ._api.lazy_results import run_async
+from ._api.limits import Reschedule
+from ._api.streams import Stream
 from ._api.waits import Wakeup
 from ._base.wire import Json
 from ._errors import ConfigError
@@ -60,7 +62,7 @@ class Circuit:
 
     A guarded call raises `Rejected` if it is not made, and `CallTimeout` if its `timeout` cancels
     it. Its own exceptions pass unchanged. If it returns a coroutine, a future, a new generator or a
-    `contextmanager`, it counts when that ends. A returned HTTP response counts by its status.
+    stream, it counts when that ends. A returned HTTP response counts by its status and its body.
     """
 
     _lease: Lease | None = None
@@ -120,9 +122,12 @@ class Circuit:
         result: T = await run_async(attempt, lambda: function(*args, **kwargs))
         return result
 
-    def guard(self, *, timeout: float | None = None) -> Call:
-        """Guards the block of a `with` or `async with`. `timeout` replaces that of the circuit."""
-        return Call(self, timeout)
+    def guard(self, *, timeout: float | None = None, stream_timeout: float | None = None) -> Call:
+        """Guards the block of a `with` or `async with`. The limits replace those of the circuit.
+
+        With `stream_timeout`, the block is a stream from its start, and must use `Call.item`.
+        """
+        return Call(self, timeout, stream_timeout)
 
     @property
     def state(self) -> str:
@@ -216,13 +221,50 @@ def _leaves_a_stream(error: BaseException) -> bool:
 class Call:
     """One guarded block. Its end is the outcome, unless `fail` or `ignore` has come first."""
 
-    __slots__ = ("_attempt", "_circuit", "_limit", "_timeout")
+    __slots__ = ("_attempt", "_circuit", "_limit", "_reschedule", "_stream", "_stream_timeout", "_timeout")
 
-    def __init__(self, circuit: Circuit, timeout: float | None = None) -> None:
+    def __init__(
+        self, circuit: Circuit, timeout: float | None = None, stream_timeout: float | None = None
+    ) -> None:
         self._circuit: Circuit = circuit
         self._timeout = None if timeout is None else checked_seconds("timeout", timeout)
+        self._stream_timeout = (
+            None if stream_timeout is None else checked_seconds("stream_timeout", stream_timeout)
+        )
         self._attempt: Attempt | None = None
-        self._limit: AbstractContextManager[None] | None = None
+        self._limit: AbstractContextManager[Reschedule | None] | None = None
+        self._stream: Stream | None = None
+
+    def item(self) -> AbstractContextManager[None]:
+        """Says that the block reads a stream, and has got an item. The next wait begins at once.
+
+        Put your own work on the item, such as a `yield`, into `with call.item():`. Its time then
+        counts for no limit, and its errors are not the dependency's.
+        """
+        if not (attempt := self._attempt) or attempt.ended:
+            return nullcontext()
+        if not (stream := self._stream) or stream.attempt is not attempt:
+            stream = self._stream = Stream(attempt)
+        stream.note_item()
+        self._wait_for_item(stream)
+        return self._readers_time(stream)
+
+    def _wait_for_item(self, stream: Stream) -> None:
+        stream.resume(stream.attempt.is_async)
+        if self._limit and self._reschedule:
+            self._reschedule(stream.attempt.seconds_left())
+
+    @contextmanager
+    def _readers_time(self, stream: Stream) -> Iterator[None]:
+        stream.pause()
+        if self._limit and self._reschedule:
+            self._reschedule(inf)
+        try:
+            yield
+        except BaseException:
+            stream.attempt.end("ignored")
+            raise
+        self._wait_for_item(stream)
 
     def fail(self, reason: str, *, error_class: str = "", retry_after: float | None = None) -> None:
         """Counts a failure. The whole fleet can read `reason`.
@@ -255,9 +297,15 @@ class Call:
     def _open(self, attempt: Attempt, awaits: bool) -> Call:
         self._attempt = attempt
         attempt.enter()
-        if attempt.timeout:
+        if self._stream_timeout or attempt.rules.stream_timeout:
+            attempt.stream_timeout = self._stream_timeout or attempt.rules.stream_timeout
+            # The circuit's limit begins with the first item, because most blocks are no streams.
+            if self._stream_timeout:
+                self._stream = Stream(attempt)
+                self._stream.resume(awaits)
+        if attempt.timeout or attempt.stream_timeout:
             self._limit = attempt.limit(awaits)
-            self._limit.__enter__()
+            self._reschedule = self._limit.__enter__()
         return self
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
@@ -276,7 +324,7 @@ class Call:
         if error is None:
             attempt.succeed()
         else:
-            attempt.hides_deliveries = _leaves_a_stream(error)
+            attempt.hides_deliveries = not attempt.is_stream and _leaves_a_stream(error)
             attempt.raised(error)
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:

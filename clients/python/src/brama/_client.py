@@ -78,6 +78,7 @@ class Client:
         on_call: Callable[[Circuit, Outcome, float], object] | None = None,
         on_connectivity: Callable[[bool], object] | None = None,
         warn_unseen: bool | None = None,
+        opentelemetry: bool = False,
     ) -> None:
         if standalone is None:
             standalone = variable("STANDALONE") in ("1", "true")
@@ -91,6 +92,16 @@ class Client:
                 "no endpoints: pass them or set BRAMA_ENDPOINTS. To work without a cluster, "
                 "pass standalone=True or set BRAMA_STANDALONE=1"
             )
+        _check_functions(reason=reason, classify=classify, on_call=on_call, on_connectivity=on_connectivity)
+        telemetry = None
+        if opentelemetry:
+            try:
+                from . import _otel
+            except ImportError as error:
+                raise ConfigError(
+                    "opentelemetry=True needs the extra `otel`: install brama-client[otel]"
+                ) from error
+            telemetry, on_connectivity = _otel.begin_call, partial(_otel.on_connectivity, on_connectivity)
         self._settings = Settings(
             endpoints=list(nodes),
             service=service or variable("SERVICE") or os.path.basename("".join(sys.argv[:1])) or "python",
@@ -111,7 +122,6 @@ class Client:
         self._names_service = bool(service or variable("SERVICE"))
         self._settings.check()
         check_tls(self._settings)
-        _check_functions(reason=reason, classify=classify, on_call=on_call, on_connectivity=on_connectivity)
         chosen: Any = reasons or variable("REASONS") or "type"
         if chosen not in get_args(Reasons):
             raise ConfigError(f"reasons and BRAMA_REASONS must be one of {get_args(Reasons)}")
@@ -121,6 +131,7 @@ class Client:
             classify=classify,
             drop_limit=checked_seconds("drop_limit", drop_limit),
             on_call=on_call,
+            telemetry=telemetry,
         )
         self._runtimes: dict[int, Runtime] = {}
         self._registrations: dict[tuple[str | None, str], Json] = {}
@@ -144,6 +155,7 @@ class Client:
         exclude: Exceptions = (),
         ignore: Exceptions = (),
         timeout: float | None = None,
+        stream_timeout: float | None = None,
         drop_limit: float | None = None,
         reason: Namer | None = None,
         classify: Namer | None = None,
@@ -157,7 +169,8 @@ class Client:
         types or a predicate. A call fails with the class `timeout` if it runs for `timeout`
         seconds, or if it is cancelled while it hangs. With `drop_limit`, it hangs after so many
         seconds. `reason` and `classify` give the reason and the class for an exception, or None for
-        the client's own choice.
+        the client's own choice. `stream_timeout` is the longest wait for the first or the next item
+        of a stream, and does not affect other calls.
 
         Raises `ConfigError` for an invalid name or option, or too much metadata.
         """
@@ -167,6 +180,7 @@ class Client:
         rules = replace(
             self._rules,
             timeout=checked_seconds("timeout", timeout),
+            stream_timeout=checked_seconds("stream_timeout", stream_timeout),
             drop_limit=checked_seconds("drop_limit", drop_limit) or self._rules.drop_limit,
             reason=reason or self._rules.reason,
             classify=classify or self._rules.classify,

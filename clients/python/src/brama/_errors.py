@@ -34,9 +34,11 @@ class Rejected(BramaError):
     is in seconds, or None if only an operator ends the rejections.
     """
 
+    shedding_cause: str | None = None
+    """Why the cluster sheds calls: outage, overload, quota or yielding. None for other causes."""
     # Empty if the state is the cause.
     _cause = ""
-    # Why the cluster sheds calls. Brama writes this text.
+    # The cluster's explanation of a shedding or a suspension. Brama writes this text.
     _shedding: str | None = None
 
     def __init__(
@@ -68,12 +70,12 @@ def explain(rejected: Rejected) -> tuple[str, str]:
 def convert_rejection[R: Rejected](rejected: Rejected, kind: type[R]) -> R:
     """Converts a rejection to the exception type of an adapter."""
     converted = kind(*rejected.args)
-    converted._cause, converted._shedding = rejected._cause, rejected._shedding
+    vars(converted).update(vars(rejected))
     return converted
 
 
 class CallTimeout(BramaError, TimeoutError):
-    """A guarded call has passed its `timeout`, and was cancelled."""
+    """A guarded call has passed its `timeout` or its `stream_timeout`, and was cancelled."""
 
 
 class ClusterError(BramaError):

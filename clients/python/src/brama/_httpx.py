@@ -1,17 +1,17 @@
 """The transports for httpx and httpx2. The type of a request says which library has sent it."""
 
 import sys
-from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import contextmanager
-from functools import cache
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import cache, partial
 from importlib import import_module
 from typing import Any
 
 from ._api.adapters import Upload, classify_headers
 from ._api.attempt import Attempt
-from ._api.decorator import run_part
-from ._api.lazy_results import Owner, run_async
+from ._api.observed import observe
 from ._api.redirects import admit_after_redirect, note_redirect
+from ._api.streams import Stream
 from ._circuit import Circuit
 from ._errors import Rejected, convert_rejection
 
@@ -35,8 +35,10 @@ class Guard:
             if not (admit_after_redirect(attempt, request.url) or attempt.admit_at_once()):
                 attempt.wait()
             with _own_upload(attempt, request):
-                response = run_part(attempt, lambda: transport.handle_request(request))
-        return self._follow(attempt, request, response, _Body, _library(request).SyncByteStream)
+                stream = Stream(attempt)
+                return stream.read(
+                    lambda: transport.handle_request(request), partial(self._follow, stream, request)
+                )
 
     async def send_async(self, request: Any) -> Any:
         transport, attempt = self._transport(_library(request).AsyncHTTPTransport), self._begin(request)
@@ -45,8 +47,10 @@ class Guard:
             if not (admit_after_redirect(attempt, request.url) or attempt.admit_at_once()):
                 await attempt.wait_async()
             with _own_upload(attempt, request):
-                response = await run_async(attempt, lambda: transport.handle_async_request(request), False)
-        return self._follow(attempt, request, response, _AsyncBody, _library(request).AsyncByteStream)
+                stream = Stream(attempt)
+                return await stream.read_async(
+                    lambda: transport.handle_async_request(request), partial(self._follow, stream, request)
+                )
 
     def _transport(self, default: type) -> Any:
         return self._given or self._defaults.get(default) or self._defaults.setdefault(default, default())
@@ -54,53 +58,23 @@ class Guard:
     def _begin(self, request: Any) -> Attempt:
         return (self._circuit if isinstance(self._circuit, Circuit) else self._circuit(request))._begin()
 
-    def _follow(self, attempt: Attempt, request: Any, response: Any, body: type, base: type) -> Any:
-        owner = Owner(attempt, "successes")
+    def _follow(self, stream: Stream, request: Any, response: Any) -> None:
+        attempt = stream.attempt
         classify_headers(attempt, request, response, self._is_failure)
         note_redirect(attempt, request.url, response)
-        if response.is_closed or response.status_code == 101:
+        has_body = not (attempt.ended or response.is_closed or response.status_code == 101)
+        if has_body and observe(stream, response.stream):
+            with suppress(KeyError, ValueError):
+                stream.length = int(response.headers["Content-Length"])
+            stream.hand_over()
+        else:
             attempt.succeed()
-        elif not attempt.ended:
-            response.stream = _stream_type(body, base)(owner, response.stream)
-        return response
 
 
 def wrap_transports(client: Any, wrap: Callable[[Any], object]) -> None:
     """httpx has no public way to reach its own transports, such as those of proxies."""
     client._transport = wrap(client._transport)
     client._mounts = {pattern: mounted and wrap(mounted) for pattern, mounted in client._mounts.items()}
-
-
-class _Body:
-    """The body of a response. The call ends with it."""
-
-    def __init__(self, owner: Owner, stream: Any) -> None:
-        self._owner, self._stream = owner, stream
-
-    def __iter__(self) -> Iterator[bytes]:
-        chunks = iter(self._stream)
-        while (chunk := run_part(self._owner.attempt, lambda: next(chunks, None))) is not None:
-            self._owner.attempt.note_delivery()
-            yield chunk
-
-    def close(self) -> None:
-        self._owner.attempt.succeed()
-        self._stream.close()
-
-
-class _AsyncBody:
-    def __init__(self, owner: Owner, stream: Any) -> None:
-        self._owner, self._stream = owner, stream
-
-    async def __aiter__(self) -> AsyncIterator[bytes]:
-        chunks = aiter(self._stream)
-        while (chunk := await run_async(self._owner.attempt, lambda: anext(chunks, None), False)) is not None:
-            self._owner.attempt.note_delivery()
-            yield chunk
-
-    async def aclose(self) -> None:
-        self._owner.attempt.succeed()
-        await self._stream.aclose()
 
 
 def _library(request: object) -> Any:

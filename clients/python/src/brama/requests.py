@@ -8,9 +8,10 @@ import requests
 from requests.adapters import BaseAdapter, HTTPAdapter
 
 from ._api.adapters import Upload, classify_headers
-from ._api.decorator import run_part
-from ._api.lazy_results import Owner
+from ._api.observed import observe, unread_body
+from ._api.parts import Owner, run_part
 from ._api.redirects import admit_after_redirect, note_redirect
+from ._api.streams import Stream
 from ._circuit import Circuit
 from ._errors import Rejected, convert_rejection
 from ._outcome.failure import is_failure_status
@@ -28,7 +29,7 @@ class Adapter(BaseAdapter):
 
     `circuit` can be a function of the request. Exceptions are failures, and so are the statuses for
     which `is_failure` holds: 429, and 500 and above. Such responses are still returned. Other calls
-    end with the body of the response, or with its headers if the request has `stream=True`.
+    end with the body of the response. With `stream=True`, that body is a stream.
 
     Without `is_failure`, a 403 with `Retry-After` is also a failure of an adaptive circuit.
     """
@@ -53,6 +54,8 @@ class Adapter(BaseAdapter):
                 attempt.wait()
             if hasattr(body, "read") or isinstance(body, Iterator):
                 request.body = cast(Any, Upload(attempt, body))
+            if reader := Stream(attempt) if stream else None:
+                reader.resume(awaits=False)
             response: requests.Response = run_part(
                 attempt, lambda: self._adapter.send(request, stream, *args, **kwargs)
             )
@@ -62,12 +65,15 @@ class Adapter(BaseAdapter):
             raise error from None
         finally:
             request.body = body
-        owner = Owner(attempt, "successes")
+        owner = reader or Owner(attempt, "successes")
         # Authentication repeats a request through this.
         response.connection = cast(Any, self)
         classify_headers(attempt, request, response, self._is_failure)
         note_redirect(attempt, request.url, response)
-        if stream or response._content is not False:
+        if reader and not attempt.ended and (unread := unread_body(response)) and observe(reader, unread):
+            attempt.timeout = None  # It has limited the request, and must not cut a flowing body.
+            reader.hand_over()
+        elif stream or response._content is not False:
             attempt.succeed()
         elif not attempt.ended:
             _end_with_the_body(owner, response)

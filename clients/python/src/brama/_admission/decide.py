@@ -215,8 +215,9 @@ def _reject(gate: Gate, state: str, reason: str | None, wait: float, now: float,
     rejected = _count(gate, state, reason, max(wait, 0), now, cause)
     if gate.state.breaker and not gate.shared.standalone and cause != "unanswered":
         rejected._cause = "suspended" if gate.state.suspended else "offline"
+        rejected._shedding = gate.state.suspension_message if gate.state.suspended else None
     elif cause == "shedding":
-        rejected._shedding = gate.state.view.shed_reason
+        rejected._shedding, rejected.shedding_cause = gate.state.view.shed_reason, gate.state.view.shed_cause
     elif cause == "ramp":
         # No view announces the end of a ramp, which the log must tell.
         gate.shared.work_queue.check(gate.key, gate.state.view.ramp_until)

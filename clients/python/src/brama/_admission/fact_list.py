@@ -22,7 +22,7 @@ class _Entry(NamedTuple):
     error_class: str
     facts: Facts
     failures: int
-    duration: float
+    duration: float | None
 
     def repeats_the_class(self) -> bool:
         """Whether the facts add nothing to the class, such as the status 503 to the class "503"."""
@@ -37,7 +37,7 @@ class _Entry(NamedTuple):
             "class": self.error_class,
             "failures": min(self.failures, _MAX_NUMBER),
         } | self.facts.to_json()
-        if with_duration:
+        if with_duration and self.duration is not None:
             entry["duration_ms"] = min(round(self.duration * 1000), _MAX_NUMBER)
         return entry
 
@@ -64,9 +64,10 @@ class FactList:
         for entry in other._entries.values():
             self._add(*entry)
 
-    def _add(self, error_class: str, facts: Facts, count: int, duration: float) -> None:
+    def _add(self, error_class: str, facts: Facts, count: int, duration: float | None) -> None:
         if earlier := self._entries.pop(key := (error_class, facts.key()), None):
             count += earlier.failures
+            duration = earlier.duration if duration is None else duration
         elif self._fits(facts):
             self._free_bytes -= facts.size()
         else:

@@ -6,8 +6,8 @@ Most calls change no decision, and take shortcuts: the ticket in `fast` skips `d
 success only increments a counter, and a `Streak` stores the calls after a failure. All other
 outcomes take the general path in `end`. While the circuit is open, `refusal` skips `decide`.
 
-`is_probing`, `end`, `fail_quietly`, `succeed`, `on_answer` and `on_unanswered_end` take the
-client's lock. `delays_siblings` needs no lock. The other methods need it.
+`is_probing`, `end`, `fail_quietly`, `succeed`, `on_item`, `on_answer` and `on_unanswered_end` take
+the client's lock. `delays_siblings` needs no lock. The other methods need it.
 """
 
 from collections.abc import Callable
@@ -120,6 +120,26 @@ class Gate:
             else:
                 unanswered.throttle.on_other_end()
 
+    def on_item(self, call: Running) -> None:
+        """Follows the first item of a stream, and each later one while it `must_flow`."""
+        if self.shared.pid != process_id():
+            return
+        with self.shared.lock:
+            now = self.shared.wake_time()
+            if not self.recorder.streams.counts_item(call, now):
+                return
+            self.recorder.settle(now)
+            self.recorder.count_end(call, "successes", None, self.shared.random(), now, is_early=True)
+            self.refresh(now)
+            if call.probes:
+                call.probes.on_end(call, now)
+                self.changed()
+            if call.counted == "successes":
+                if call.ticket.probe:  # Its end still counts, but a permit has only one outcome.
+                    call.ticket = Ticket(call.ticket.generation, call.ticket.cluster)
+                call.counted, call.counted_early, call.must_flow = None, True, False
+        self.shared.log_rejections()
+
     def throttles(self, now: float) -> bool:
         """Whether the throttle decides about the calls."""
         is_allowed = self.shared.settings.on_unreachable == "allow" or now < self.state.view.mode_until
@@ -172,8 +192,8 @@ class Gate:
         """
         if self.shared.pid != process_id():
             return  # The call began before a fork, and the parent reports it.
-        # Only the general path tells a `slot_owner` of the failure, and checks for lost time.
-        if failure and not (call.timed or call.counted or call.slot_owner):
+        # Only the general path tells a `slot_owner`, checks for lost time, and knows streams.
+        if failure and call.first_item_at is None and not (call.timed or call.counted or call.slot_owner):
             excusable = failure.error_class == TIMEOUT and (call.waited or call.loop)
             if not excusable and self.fail_quietly(call.ticket, call.began, failure, draw):
                 call.counted = kind

@@ -27,6 +27,8 @@ class Load:
         # In seconds: the last success, the last known timeout, and the last call that timed out.
         # That is the guess while no timeout is known.
         self.success = self.timeout = self.timed_out = 0.0
+        # If the last call was a stream: the limit on its first item, which replaces `timeout`.
+        self._first_item_limit: float | None = None
         self._shared = shared
         self._limit: Json = {}
         self._young, self._old = Cohort(), Cohort()
@@ -58,8 +60,16 @@ class Load:
         (cohort := self._young).append(None)
         return cohort
 
-    def end(self, cohort: Cohort, took: float, kind: Kind, failure: Failure | None = None) -> None:
+    def end(
+        self,
+        cohort: Cohort,
+        took: float,
+        kind: Kind,
+        failure: Failure | None = None,
+        first_item_limit: float | None = None,
+    ) -> None:
         """Frees the slot of a call, and remembers how long a success or a timeout `took`."""
+        self._first_item_limit = first_item_limit
         if cohort:  # Two threads can end one call at once.
             cohort.pop()
         if cohort is not SHARED_SLOT:
@@ -73,10 +83,11 @@ class Load:
 
     def state(self, share: float, now: float) -> Json:
         """The load for a report. `share` is that of the sampling, and not the limit's."""
+        timeout = self.timeout if self._first_item_limit is None else self._first_item_limit
         return {
             "running": self._advance(now),
             "success_us": min(int(self.success * 1e6) + bool(self.success), _LARGEST),
-            "timeout_ms": min(round((self.timeout or self.timed_out) * 1000), _LARGEST),
+            "timeout_ms": min(round((timeout or self.timed_out) * 1000), _LARGEST),
             "share": share,
         }
 

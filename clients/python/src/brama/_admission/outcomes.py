@@ -26,6 +26,11 @@ _RUN_CODES = {"successes": SUCCEEDED, "failures": FAILED, "slow": 2}
 _RUN = re.compile(b"\0+|\1+")
 
 
+def total_successes(summary: Mapping[str, int], streams: Mapping[str, int]) -> int:
+    """In the totals, a stream counts at its end, and not with its first item."""
+    return summary["successes"] - streams.get("first_items", 0) + streams.get("completed", 0)
+
+
 class Tally:
     """Sums up a sequence of calls: their counts, their failures by class, and their order."""
 
@@ -123,6 +128,8 @@ class Item:
         self.facts = FactList()
         # The successes with a status from 400 to 499, by that status.
         self.client_errors: dict[int, int] = {}
+        # The counters `first_items`, `completed` and `broken`.
+        self.streams: Counter[str] = Counter()
         # Whether the item has a slow call, or the end of one. Only then is `results` reported.
         self.has_slow = False
         # Whether the item takes no further outcome. A probe has an item of its own.
@@ -140,6 +147,9 @@ class Item:
             self.results.add(kind, count, error_class)
         self.has_slow |= was_slow or kind == "slow"
         self.failure = failure or self.failure
+
+    def is_empty(self) -> bool:
+        return not (self.summary.counts or self.has_slow or self.streams)
 
     def add_client_errors(self, counts: Mapping[int, int]) -> None:
         known = self.client_errors
@@ -163,6 +173,8 @@ class Item:
             item["facts"] = facts
         if self.client_errors:
             item["client_errors"] = {str(status): count for status, count in self.client_errors.items()}
+        if self.streams:
+            item["streams"] = self.streams
         if self.failure:
             item |= {"reason": self.failure.reason, "retry_after_ms": self.failure.retry_after_ms}
         return item

@@ -66,6 +66,8 @@ class State:
         self.runs: dict[str, Run] = {}
         self.hold: Hold | None = None
         self.suspended = False
+        # The cluster's explanation of the suspension, if it has given one.
+        self.suspension_message: str | None = None
         # The revision of the last suspension, so that each is obeyed once.
         self.last_suspension = 0
         self._shared, self._name = shared, name
@@ -170,6 +172,8 @@ class State:
     def obey(self, suspension: Json, now: float) -> None:
         """Begins a suspension, if it names a session of this client and is new."""
         named = any(session in suspension.get("sessions", ()) for session in self._shared.sessions)
+        if named:
+            self.suspension_message = suspension.get("message")
         if named and suspension["revision"] != self.last_suspension:
             self.suspended, self.last_suspension = True, suspension["revision"]
             self.shadow_breaker.open(self.view.offline, now)

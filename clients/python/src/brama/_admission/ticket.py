@@ -106,17 +106,30 @@ class Running:
     task = 0
     # The id of the thread that has last asked for the call's admission.
     thread = 0
+    # When a stream got its first item, and when its current wait for a later one began.
+    first_item_at: float | None = None
+    wait_began = -inf
+    # Whether a stream has been counted as a success before its end.
+    counted_early = False
+    # Whether a stream counts once it has flowed, because it is a probe or was sent in an outage.
+    must_flow = False
+    # Whether nobody reads the call's response, so that it is a success at `fail_at`.
+    is_unread = False
+
+    def stop_running(self) -> None:
+        """Frees the slot of a stream that has been answered, although its call goes on."""
 
     def has_passed_a_limit(self, now: float) -> bool:
         """Whether the call has become slow, has timed out, or has been counted already."""
         return now >= self.fail_at or now >= self.slow_at or self.was_slow or self.counted is not None
 
     def stalled(self, stalls: Stalls, now: float) -> float:
-        return stalls.stalled(self.began, now, self.loop, self.task)
+        return stalls.stalled(max(self.began, self.wait_began), now, self.loop, self.task)
 
     def lost_its_time(self, stalls: Stalls, now: float) -> bool:
         """Whether this process has taken so much of the call's time that a timeout says nothing."""
-        whole, lost = self.waited + now - self.began, self.waited + self.stalled(stalls, now)
+        whole = self.waited + now - max(self.began, self.wait_began)
+        lost = self.waited + self.stalled(stalls, now)
         return any(
             seconds >= _MIN_LOST_SECONDS and seconds > share * whole
             for seconds, share in ((self.waited, _WAITED_SHARE), (lost, _LOST_SHARE))

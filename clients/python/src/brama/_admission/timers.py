@@ -3,8 +3,8 @@
 A call that hangs would otherwise never count. `fail_at` is for code that the client cannot
 interrupt. A stall delays both times: see "Stalls" in docs/internals/mechanisms.md.
 
-A background thread runs `check_all` when the work queue says so. All methods but `add`
-need the client's lock.
+A background thread runs `check_all` when the work queue says so. All methods but `add` and
+`move` need the client's lock.
 """
 
 from math import inf
@@ -38,6 +38,16 @@ class Timers:
                 self.next_at = min(self.next_at, slow_at, fail_at)
                 self._shared.work_queue.check(self._key, self.next_at)
 
+    def move(self, call: Running, slow_at: float, fail_at: float, is_unread: bool = False) -> None:
+        """Replaces the times of a stream when a wait for an item begins or ends."""
+        if call.timed or slow_at < inf or fail_at < inf:
+            with self._shared.lock:
+                self.remove(call)
+                call.slow_at = call.fail_at = inf
+                call.is_unread = is_unread
+                if not call.counted and min(slow_at, fail_at) < inf:
+                    self.add(call, inf if call.was_slow else slow_at, fail_at)
+
     def remove(self, call: Running) -> None:
         self._calls.pop(call, None)
 
@@ -57,7 +67,11 @@ class Timers:
             self._recorder.count_slow(call, now)
         if now - stalled >= call.fail_at:
             call.slow_at = call.fail_at = inf
-            self._recorder.count_end(call, "failures", _OVERDUE, self._shared.random(), now)
+            if call.is_unread:
+                call.stop_running()
+                self._recorder.count_end(call, "successes", None, self._shared.random(), now)
+            else:
+                self._recorder.count_end(call, "failures", _OVERDUE, self._shared.random(), now)
         if (at := min(call.slow_at, call.fail_at)) == inf:
             self.remove(call)
         return max(at + stalled, now + _RECHECK)

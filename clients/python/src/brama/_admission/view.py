@@ -41,6 +41,8 @@ class Reporting:
         self.rates = bool(report.get("rates"))
         self.load = bool(report.get("load"))
         self.order = bool(report.get("order"))
+        # Whether the first item of a stream counts as a success.
+        self.first_items = bool(report.get("first_items"))
 
 
 class OfflineRules:
@@ -81,6 +83,7 @@ class View:
         rejection = view.get("rejection", {})
         # The reason that such a rejection states: that of the last failure, or else `shed_reason`.
         self.shed_failure: str | None = rejection.get("reason", self.shed_reason)
+        self.shed_cause: str | None = rejection.get("cause")
         # The base time, the spacing and the longest backlog.
         self.shed_wait = seconds(rejection, "retry_after_ms")
         self.shed_spacing = seconds(rejection, "spacing_ms")

@@ -18,10 +18,10 @@ from .._errors import CallTimeout, Rejected
 from .._outcome.classifier import classify_abandoned, classify_error
 from .._outcome.failure import is_interruption, is_rejection_by
 from .._outcome.verdict import Failure, Kind, Verdict
-from .._rules import Outcome, Rules
+from .._rules import Observer, Outcome, Rules
 from .._session.runtime import Runtime
 from .awaitable_detection import goes_to_await
-from .limits import cancel_after, interrupt_after
+from .limits import Reschedule, cancel_after, interrupt_after
 from .waits import AsyncWakeup, Wakeup
 
 # The shares of a deadline for which a call waits.
@@ -89,14 +89,26 @@ class Attempt(Running):
     _is_abandoned = False
     # Whether the call can have delivered items unseen, as a block in a generator can.
     hides_deliveries = False
-    _is_async = False
+    is_async = False
     # The call's `timeout`, once the caller's block has begun.
     _block_timeout = inf
     _caller: Caller
+    _observer: Observer | None = None
+    # The rest is for streams, and `Stream` maintains it.
+    is_stream = False
+    stream_timeout: float | None = None
+    # The shortest limit on the wait for the first item, or 0 without one.
+    first_item_limit: float | None = None
+    # When the current wait passes `stream_timeout`, and since when the reader has been working.
+    item_due = paused_at = inf
+    # The seconds of the reader's earlier work, which count for no limit and no latency.
+    reader_seconds = 0.0
 
     def __init__(self, circuit: object, runtime: Runtime, gate: Gate, rules: Rules) -> None:
         self._circuit, self._runtime, self.gate = circuit, runtime, gate
         self.rules, self.timeout = rules, rules.timeout
+        if rules.telemetry:
+            self._observer = rules.telemetry(circuit)
 
     # Admission. Each of these raises `Rejected`.
 
@@ -106,7 +118,8 @@ class Attempt(Running):
         now = self.began = gate.shared.now()
         # `gate.fast` and `gate.refusal` are cached results of the list in `decide`.
         is_trusted = now < gate.shared.stalls.trusted_until
-        ticket = gate.fast if is_trusted and not (timeout and now >= gate.timers.next_at) else None
+        is_due = (timeout or self.rules.stream_timeout) and now >= gate.timers.next_at
+        ticket = gate.fast if is_trusted and not is_due else None
         # 1. Inside a probe: the call shares that probe's permit. `decide` has the further steps.
         is_in_probe = outer_calls.get() and self._join_outer_calls()
         if ticket and not (timeout and is_in_probe):
@@ -117,10 +130,7 @@ class Attempt(Running):
             self.success_mark = gate.recorder.success_mark
             return True
         if is_trusted and (refusal := gate.refusal) and now < refusal.until:
-            try:
-                raise reject_again(gate, refusal, now)
-            finally:
-                self._end_rejected()
+            raise self._end_rejected(reject_again(gate, refusal, now))
         if not gate.watched:
             self._runtime.watch(gate)
         self._caller = caller_of(gate, min(self.timeout or inf, visible_deadline()), now)
@@ -185,21 +195,23 @@ class Attempt(Running):
             if inline and not first and not isinstance(answer, Ticket):
                 inline.work(answer - gate.shared.now())
                 answer = decide(gate, self._caller, self)
-        except Rejected:
+        except Rejected as rejected:
             gate.shared.log_rejections()
-            self._end_rejected()
+            self._end_rejected(rejected)
             raise
         now = gate.shared.now()
         if not isinstance(answer, Ticket):
             return max(answer - now, 0)
         self.waited = 0 if gate.shared.alone and first else now - self.began
         self.began, self.owns_slot = now, answer.probe or answer is OVERDUE
+        self.must_flow = answer.probe or gate.state.view.down
         self._start(answer)
         return None
 
-    def _end_rejected(self) -> None:
+    def _end_rejected(self, rejected: Rejected) -> Rejected:
         self.ended = True
-        self._finish("rejected")
+        self._finish("rejected", rejected)
+        return rejected
 
     def _start(self, ticket: Ticket) -> None:
         """Begins the slot and the timers of an admitted call."""
@@ -210,7 +222,7 @@ class Attempt(Running):
         if gate.state.report.load:
             self._count_as_running()
         # What can be cancelled fails by `limit`, with an exception for its caller.
-        timeout, slow = None if self._is_async else self.timeout, gate.state.view.slow
+        timeout, slow = None if self.is_async else self.timeout, gate.state.view.slow
         if timeout or slow:
             gate.timers.add(self, self.began + (slow or inf), self.began + (timeout or inf))
 
@@ -220,7 +232,7 @@ class Attempt(Running):
         if self.cohort is not SHARED_SLOT:
             self.owns_slot = True
         limit = self.timeout or inf
-        if (self.timeout or self._is_async) and not self.loop:
+        if (self.timeout or self.is_async) and not self.loop:
             limit = min(limit, visible_deadline())
         if limit < inf:
             self.gate.load.timeout = limit
@@ -229,7 +241,7 @@ class Attempt(Running):
 
     def join_task(self) -> None:
         """Says that the current task makes the call."""
-        self._is_async = True
+        self.is_async = True
         if loop := asyncio_loop():
             self.loop = self.gate.shared.stalls.of_loop(loop)
             self.task = id(sys.modules["asyncio"].current_task(loop))
@@ -244,14 +256,23 @@ class Attempt(Running):
         if self.owns_slot:
             outer_calls.set(() if outer_calls.get() == (self,) else outer_calls_without(self))
 
-    def limit(self, awaits: bool) -> AbstractContextManager[None]:
-        """Ends its block with `CallTimeout` at the `timeout`, unless a thread runs the block."""
-        if not (self.timeout and (awaits or gevent_loop())):
+    def limit(self, awaits: bool) -> AbstractContextManager[Reschedule | None]:
+        """Ends its block with `CallTimeout` at the `deadline`, unless a thread runs the block."""
+        if not ((self.timeout or self.stream_timeout) and (awaits or gevent_loop())):
             return _UNLIMITED
-        left = self.began + self.timeout - self.gate.shared.now()
-        return (cancel_after if awaits else interrupt_after)(left if left > 0 else 0, self._timed_out)
+        return (cancel_after if awaits else interrupt_after)(self.seconds_left(), self.timed_out)
 
-    def _timed_out(self) -> CallTimeout:
+    def deadline(self) -> float:
+        at = self.began + self.reader_seconds + (self.timeout or inf)
+        return at if at < self.item_due else self.item_due
+
+    def seconds_left(self) -> float:
+        left = self.deadline() - self.gate.shared.now()
+        return left if left > 0 else 0
+
+    def timed_out(self) -> CallTimeout:
+        if self.item_due == self.deadline():
+            return CallTimeout(f"no item from the circuit {self.gate} within {self.stream_timeout:g} s")
         return CallTimeout(f"no result from the circuit {self.gate} within {self.timeout:g} s")
 
     def begin_block(self) -> None:
@@ -280,6 +301,24 @@ class Attempt(Running):
             self.end_wait()
             self.gate.on_answer()
 
+    def note_item(self) -> None:
+        if self.ended:
+            return
+        if is_first := not self._has_delivered:
+            self.stop_running()
+        if (is_first or self.must_flow) and not self.client_error:
+            self.gate.on_item(self)
+
+    def stop_running(self) -> None:
+        self.note_delivery()
+        cohort, self.cohort = self.cohort, None
+        if cohort is not None:
+            kind: Kind = self.counted or ("ignored" if self.client_error else "successes")
+            self.gate.load.end(cohort, self._latency(), kind, None, self.first_item_limit)
+
+    def _latency(self) -> float:
+        return min(self.gate.shared.now(), self.paused_at) - self.began - self.reader_seconds
+
     def end_wait(self) -> None:
         """The call no longer counts as running: it has ended, or may flow without being seen."""
         if self._is_waiting:
@@ -292,18 +331,18 @@ class Attempt(Running):
     # The end
 
     def succeed(self) -> None:
-        if self.client_error:
+        if self.client_error or self.first_item_at is not None:
             self.end("successes")
         elif not self.ended:
             self.ended, gate = True, self.gate
-            now = gate.shared.now()
             if self.cohort is not None:
+                took = self._latency() if self.is_stream else gate.shared.now() - self.began
                 # After its `timeout`, it has counted as a failure.
-                gate.load.end(self.cohort, now - self.began, self.counted or "successes")
+                gate.load.end(self.cohort, took, self.counted or "successes", None, self.first_item_limit)
             self.end_wait()
             gate.on_answer()
             gate.succeed(self)
-            if self.rules.on_call or self._runtime.needs_caller:
+            if self.rules.on_call or self._observer or self._runtime.needs_caller:
                 self._finish(_OUTCOMES.get(self.counted, "ignored"))
 
     def end_unrun(self) -> None:
@@ -321,6 +360,8 @@ class Attempt(Running):
 
     def classify(self, error: BaseException, in_block: bool) -> Verdict:
         """How the call counts if it ends with `error`."""
+        if self.is_stream and isinstance(error, StopIteration | StopAsyncIteration):
+            return "successes", None
         if self.ticket.probe:
             with suppress(Exception):
                 self.cancelled = is_interruption(error)
@@ -329,7 +370,11 @@ class Attempt(Running):
         self._is_abandoned = is_interruption(error) and not (
             isinstance(error, _EXITS) or self.hides_deliveries
         )
-        return classify_error(self.rules, error, self.duration(), works, in_block)
+        return classify_error(self.rules, error, self._hung(), works, in_block)
+
+    def _hung(self) -> float:
+        """The seconds for `drop_limit`. After a stream's first item, only its last wait counts."""
+        return self.gate.shared.now() - max(self.began, self.wait_began)
 
     def on_failed_fallback(self) -> None:
         """Says that the caller of a rejected call gets an exception after all."""
@@ -341,7 +386,7 @@ class Attempt(Running):
         """Ends a call that was cancelled without an exception."""
         self.cancelled = self._is_abandoned = True
         if not self.ended:
-            self.end(*classify_abandoned(self.rules, self.duration()))
+            self.end(*classify_abandoned(self.rules, self._hung()))
 
     def end(self, kind: Kind, failure: Failure | None = None, draw: float | None = None) -> None:
         """`draw` is the random number with which a fast path has declined the call, if any."""
@@ -350,9 +395,10 @@ class Attempt(Running):
             # These successes have not shown that the dependency works.
             shown: Kind = "ignored" if kind == "successes" and (self.client_error or self.unrun) else kind
             if self.cohort is not None:
-                self.gate.load.end(self.cohort, self.duration(), shown, failure)
+                self.gate.load.end(self.cohort, self._latency(), shown, failure, self.first_item_limit)
             self.end_wait()
-            if kind != "ignored":
+            # An old stream that ends well does not show that new calls get answers.
+            if failure or (kind != "ignored" and self.first_item_at is None):
                 self.gate.on_answer()
             elif not self._has_delivered:
                 # With a `drop_limit`, the program has said which cancellations matter.
@@ -360,11 +406,16 @@ class Attempt(Running):
             self.gate.end(self, kind, failure, self.gate.shared.random() if draw is None else draw)
             self._finish(_OUTCOMES.get(self.counted, "ignored"))
 
-    def _finish(self, outcome: Outcome) -> None:
+    def _finish(self, outcome: Outcome, rejected: Rejected | None = None) -> None:
+        if self._observer:
+            try:
+                self._observer(outcome, self.duration(), rejected)
+            except Exception:
+                log.exception("OpenTelemetry failed")
         if hook := self.rules.on_call:
             try:
-                hook(self._circuit, outcome, 0.0 if outcome == "rejected" else self.duration())
+                hook(self._circuit, outcome, 0.0 if rejected else self.duration())
             except Exception:
                 log.exception("`on_call` failed")
         if self._runtime.needs_caller:
-            self._runtime.after_call(can_block=not self._is_async)
+            self._runtime.after_call(can_block=not self.is_async)

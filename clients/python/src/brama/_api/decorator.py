@@ -20,6 +20,7 @@ from . import attempt as _attempt
 from .attempt import Attempt, outer_calls_without
 from .awaitable_detection import goes_to_await
 from .lazy_results import FINISHED, Deferred, Followed, follow, resolved, run_async
+from .parts import run_part
 
 Function = Callable[..., Any]
 _allocate = object.__new__
@@ -57,19 +58,6 @@ def run(attempt: Attempt, function: Function, args: Any, kwargs: Any, awaited: b
         return follow(attempt, result, awaited=awaited)
     attempt.succeed()
     return result
-
-
-def run_part(attempt: Attempt, work: Callable[[], Any]) -> Any:
-    """Runs a part of an admitted call. Only an exception ends the call."""
-    attempt.enter()
-    try:
-        with attempt.limit(awaits=False):
-            return work()
-    except BaseException as error:
-        attempt.raised(error)
-        raise
-    finally:
-        attempt.leave()
 
 
 def decorate(circuit: Guard, function: Any, fallback: Function | None) -> Any:
@@ -125,6 +113,8 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
             or gate.shared is not shared
             or (began := shared.now()) >= shared.stalls.trusted_until
             or rules.on_call
+            or rules.telemetry
+            or rules.stream_timeout
             or runtime.needs_caller
         ):
             return admit_and_run(args, kwargs)

@@ -7,7 +7,7 @@ callback, the client uses it. Otherwise the caller gets a wrapper that observes 
 import inspect
 import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Generator
-from contextlib import _GeneratorContextManagerBase
+from contextlib import _GeneratorContextManagerBase, nullcontext
 from functools import cached_property, partial
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any
@@ -16,24 +16,15 @@ from weakref import proxy
 from .._outcome.failure import is_failure_status
 from .._outcome.results import is_of_a_database, shape_of
 from .._outcome.unseen import AWAIT_IT
-from .._outcome.verdict import Kind
 from .attempt import Attempt
 from .awaitable_detection import goes_to_await
+from .observed import observe
+from .parts import Owner, await_part
 from .responses import end_with_result, judge
+from .streams import Stream
 
 # The results of most calls, for a quick check.
 FINISHED = frozenset({type(None), bool, int, float, str, bytes, dict, list, tuple})
-
-
-class Owner:
-    """Ends a call whose result becomes garbage before anybody has run it to its end."""
-
-    def __init__(self, attempt: Attempt, kind: Kind = "ignored") -> None:
-        self.attempt, self._kind = attempt, kind
-
-    def __del__(self) -> None:
-        self.attempt.cancelled = True
-        self.attempt.end(self._kind)
 
 
 def follow(attempt: Attempt, result: Any, is_block: bool = False, awaited: bool = False) -> Any:
@@ -42,9 +33,9 @@ def follow(attempt: Attempt, result: Any, is_block: bool = False, awaited: bool 
     if kind is CoroutineType or (kind is GeneratorType and inspect.isawaitable(result)):
         return _awaited(Owner(attempt), result)
     if kind is GeneratorType and inspect.getgeneratorstate(result) == inspect.GEN_CREATED:
-        return _iterated(Owner(attempt), result, is_block)
+        return _iterated(Owner(attempt) if is_block else _unstarted(attempt), result)
     if kind is AsyncGeneratorType and not _has_started(result):
-        return _iterated_async(Owner(attempt), result, is_block)
+        return _iterated_async(Owner(attempt) if is_block else _unstarted(attempt), result)
     if issubclass(kind, _GeneratorContextManagerBase) and hasattr(result, "gen"):
         result.gen = follow(attempt, result.gen, is_block=True)
     elif issubclass(kind, Coroutine):
@@ -53,7 +44,7 @@ def follow(attempt: Attempt, result: Any, is_block: bool = False, awaited: bool 
         return _follow_rpc(attempt, result)
     elif hasattr(kind, "add_done_callback") and hasattr(kind, "exception") and hasattr(kind, "cancelled"):
         result.add_done_callback(partial(_end_with, attempt))
-    elif ((awaitable := hasattr(kind, "__await__")) or hasattr(kind, "__aenter__")) and (
+    elif ((awaitable := hasattr(kind, "__await__")) or _is_async_block(kind)) and (
         awaited or goes_to_await(is_awaitable=True)
     ):
         return Followed(attempt, result)
@@ -62,6 +53,15 @@ def follow(attempt: Attempt, result: Any, is_block: bool = False, awaited: bool 
         if awaitable:
             attempt.gate.shared.unseen.warn(kind, attempt.gate, AWAIT_IT)
     return result
+
+
+def _unstarted(attempt: Attempt) -> Stream:
+    (stream := Stream(attempt)).pause()
+    return stream
+
+
+def _is_async_block(kind: type) -> bool:
+    return hasattr(kind, "__aenter__") and shape_of(kind).stream not in ("open", "manager")
 
 
 def _has_started(generator: Any) -> bool:
@@ -74,13 +74,17 @@ def _is_rpc_stream(call: object) -> bool:
 
 def _follow_rpc(attempt: Attempt, call: Any) -> Any:
     """With `grpc.aio`, only a stand-in can raise `CallTimeout`, or see a reader leave its loop."""
-    if _is_rpc_stream(call):
-        attempt.end_wait()
-    if attempt.timeout and not hasattr(call, "exception"):
+    is_async_stream = hasattr(call, "__aiter__")
+    if hasattr(call, "__next__"):
+        observe(Stream(attempt, "successes"), call)
+    elif is_async_stream:
+        attempt.end_wait()  # The client does not see the messages that `read()` takes.
+    has_limit = attempt.timeout or (is_async_stream and attempt.rules.stream_timeout)
+    if has_limit and not hasattr(call, "exception"):
         return Followed(attempt, call)
     # gRPC cancels a call that is garbage, so the callback must not keep it alive.
     type(call).add_done_callback(proxy(call), partial(_end_with_rpc, attempt))
-    return Followed(attempt, call) if hasattr(call, "__aiter__") else call
+    return Followed(attempt, call) if is_async_stream else call
 
 
 def _end_with(attempt: Attempt, future: Any) -> None:
@@ -91,7 +95,8 @@ def _end_with(attempt: Attempt, future: Any) -> None:
     elif _is_rpc_stream(future):
         attempt.succeed()
     else:
-        end_with_result(attempt, future.result())
+        # Another thread can be reading the result already.
+        end_with_result(attempt, future.result(), can_observe=False)
 
 
 def _end_with_rpc(attempt: Attempt, call: Any) -> None:
@@ -119,8 +124,8 @@ async def _raise_for_status(call: Any) -> None:
         raise sys.modules["grpc.aio"].AioRpcError(code, *metadata, await call.details())
 
 
-async def run_async(attempt: Attempt, start: Callable[[], Awaitable[Any]], ends: bool = True) -> Any:
-    """Awaits a part of an admitted call. An exception ends the call, and with `ends` a result."""
+async def run_async(attempt: Attempt, start: Callable[[], Awaitable[Any]]) -> Any:
+    """Awaits an admitted call. It repeats `await_part`, to save each call a coroutine."""
     attempt.enter()
     try:
         if attempt.timeout:
@@ -133,9 +138,12 @@ async def run_async(attempt: Attempt, start: Callable[[], Awaitable[Any]], ends:
         raise
     finally:
         attempt.leave()
-    if ends and type(result) in FINISHED:
+    if type(result) in FINISHED:
         attempt.succeed()
-    elif ends:
+    elif type(result) is AsyncGeneratorType and not _has_started(result):
+        attempt.timeout = None  # It has limited the function, and must not cut the stream.
+        return follow(attempt, result)
+    else:
         end_with_result(attempt, result)
     return result
 
@@ -145,14 +153,17 @@ async def _awaited(owner: Owner, work: Awaitable[Any]) -> Any:
     return await run_async(owner.attempt, lambda: work)
 
 
-def _iterated(owner: Owner, generator: Generator[Any, Any, Any], is_block: bool) -> Generator[Any, Any, Any]:
+def _iterated(owner: Owner, generator: Generator[Any, Any, Any]) -> Generator[Any, Any, Any]:
     attempt = owner.attempt
     attempt.enter()
     sent, thrown = None, None
     try:
         while True:
-            value = generator.send(sent) if thrown is None else generator.throw(thrown)
-            _note_step(attempt, value, is_block)
+            if isinstance(owner, Stream):
+                owner.resume(awaits=False)
+            with attempt.limit(awaits=False) if attempt.stream_timeout else nullcontext():
+                value = generator.send(sent) if thrown is None else generator.throw(thrown)
+            _note_step(owner, value)
             try:
                 sent, thrown = (yield value), None
             except GeneratorExit:  # The caller has had all that it wants.
@@ -163,7 +174,8 @@ def _iterated(owner: Owner, generator: Generator[Any, Any, Any], is_block: bool)
     except StopIteration as stop:
         return stop.value
     except BaseException as error:
-        _end_iteration(attempt, error, thrown, is_block)
+        _end_iteration(owner, error, thrown)
+        generator.close()  # It still runs if its item has come too late.
         raise
     finally:
         thrown = None  # Its traceback has this frame.
@@ -171,19 +183,19 @@ def _iterated(owner: Owner, generator: Generator[Any, Any, Any], is_block: bool)
         attempt.leave()
 
 
-async def _iterated_async(
-    owner: Owner, generator: AsyncGenerator[Any, Any], is_block: bool
-) -> AsyncGenerator[Any, Any]:
+async def _iterated_async(owner: Owner, generator: AsyncGenerator[Any, Any]) -> AsyncGenerator[Any, Any]:
     attempt = owner.attempt
     attempt.join_task()
     attempt.enter()
     sent, thrown = None, None
     try:
         while True:
+            if isinstance(owner, Stream):
+                owner.resume(awaits=True)
             with attempt.limit(awaits=True):
                 value = await (generator.asend(sent) if thrown is None else generator.athrow(thrown))
-            _note_step(attempt, value, is_block)
-            if is_block:
+            _note_step(owner, value)
+            if not isinstance(owner, Stream):
                 attempt.timeout = None  # The next step is the exit, which must not be cancelled.
             try:
                 sent, thrown = (yield value), None
@@ -195,7 +207,7 @@ async def _iterated_async(
     except StopAsyncIteration:
         return
     except BaseException as error:
-        _end_iteration(attempt, error, thrown, is_block)
+        _end_iteration(owner, error, thrown)
         raise
     finally:
         thrown = None
@@ -203,19 +215,20 @@ async def _iterated_async(
         attempt.leave()
 
 
-def _note_step(attempt: Attempt, value: object, is_block: bool) -> None:
-    if not is_block:
-        attempt.note_delivery()
+def _note_step(owner: Owner, value: object) -> None:
+    """A generator that is no stream is that of a `contextmanager`, and yields to its block."""
+    if isinstance(owner, Stream):
+        owner.note_item()
     elif not is_of_a_database(value):
-        attempt.end_wait()
+        owner.attempt.end_wait()
 
 
-def _end_iteration(attempt: Attempt, error: BaseException, thrown: object, is_block: bool) -> None:
+def _end_iteration(owner: Owner, error: BaseException, thrown: object) -> None:
     """`thrown` is what the caller has thrown into the last step. `error` can be made from it."""
-    if error is thrown and isinstance(error, Exception) and not is_block:
-        attempt.end("ignored")
+    if error is thrown and isinstance(error, Exception) and isinstance(owner, Stream):
+        owner.attempt.end("ignored")
     else:
-        attempt.raised(error, in_block=thrown is not None)
+        owner.attempt.raised(error, in_block=thrown is not None)
 
 
 class _Awaitable(Coroutine[Any, Any, Any]):
@@ -263,7 +276,7 @@ class Followed(_Awaitable):
 
     async def __aenter__(self) -> Any:
         self._attempt.join_task()
-        entered = await run_async(self._attempt, self._target.__aenter__, ends=False)
+        entered = await await_part(self._attempt, self._target.__aenter__)
         self._attempt.enter()
         if not is_of_a_database(self._target, entered):
             self._attempt.end_wait()
@@ -300,7 +313,9 @@ class Followed(_Awaitable):
             async for item in self._target:
                 yield item
 
-        return _iterated_async(self._owner, items(), is_block=False)
+        stream = _unstarted(self._attempt)
+        stream.earlier_owner = self._owner
+        return _iterated_async(stream, items())
 
 
 class Deferred(_Awaitable):

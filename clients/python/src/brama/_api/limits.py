@@ -18,32 +18,43 @@ from .._errors import CallTimeout
 
 # Makes the error of a call that has passed its limit.
 Timeout = Callable[[], CallTimeout]
+# Moves the end of a limit to so many seconds from now, which can be infinite.
+Reschedule = Callable[[float], None]
 # Nothing cancels a shared timer. This bounds their number, whatever the timeouts are.
 _LONGEST_SHARED_SECONDS = 1
 
 
-def cancel_after(seconds: float, timeout: Timeout) -> AbstractContextManager[None]:
+def cancel_after(seconds: float, timeout: Timeout) -> AbstractContextManager[Reschedule]:
     """Cancels what the task awaits in the block after `seconds`, and then raises the error."""
     loop = asyncio_loop()
     return _AsyncioLimit(loop, seconds, timeout) if loop else _trio_limit(seconds, timeout)
 
 
 @contextmanager
-def interrupt_after(seconds: float, timeout: Timeout) -> Iterator[None]:
+def interrupt_after(seconds: float, timeout: Timeout) -> Iterator[Reschedule]:
     """Raises the error in the block of a greenlet after `seconds`."""
-    with sys.modules["gevent"].Timeout(seconds) as timer:
-        try:
-            yield
-        except BaseException as raised:
-            if raised is timer:
-                raise timeout() from raised
-            raise
+    timer = sys.modules["gevent"].Timeout()
+
+    def reschedule(seconds: float) -> None:
+        nonlocal timer
+        timer.close()
+        timer = timer.start_new(seconds if seconds < inf else None)
+
+    try:
+        reschedule(seconds)
+        yield reschedule
+    except BaseException as raised:
+        if raised is timer:
+            raise timeout() from raised
+        raise
+    finally:
+        timer.close()
 
 
 @contextmanager
-def _trio_limit(seconds: float, timeout: Timeout) -> Iterator[None]:
+def _trio_limit(seconds: float, timeout: Timeout) -> Iterator[Reschedule]:
     with sys.modules["trio"].move_on_after(seconds) as scope:
-        yield
+        yield lambda seconds: setattr(scope, "deadline", sys.modules["trio"].current_time() + seconds)
     if scope.cancelled_caught:
         raise timeout()
 
@@ -56,7 +67,7 @@ class _AsyncioLimit:
         self._deadline = loop.time() + seconds
         self._timer: Any = None
 
-    def __enter__(self) -> None:
+    def __enter__(self) -> Reschedule:
         loop = self._loop
         task = self._task = sys.modules["asyncio"].current_task(loop)
         self._earlier = task.cancelling() if task else 0
@@ -66,6 +77,16 @@ class _AsyncioLimit:
             _thread.newest = ref(shared)
         self._shared = shared
         shared.limits[self] = None
+        return self
+
+    def __call__(self, seconds: float) -> None:
+        """Reschedules the limit. A generator can continue in another task, so it follows that."""
+        if not self._expired:
+            self.__exit__(None, None, None)
+            self._deadline = self._loop.time() + seconds
+            self._task = sys.modules["asyncio"].current_task(self._loop) or self._task
+            if seconds < inf:
+                self._timer = self._loop.call_at(self._deadline, self._expire)
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
         self._shared.limits.pop(self, None)
@@ -78,10 +99,10 @@ class _AsyncioLimit:
 
     def outlast(self, now: float) -> None:
         """Follows the end of its shared timer."""
-        if now < self._deadline:
-            self._timer = self._loop.call_at(self._deadline, self._expire)
-        else:
+        if now >= self._deadline:
             self._expire()
+        elif self._deadline < inf:
+            self._timer = self._loop.call_at(self._deadline, self._expire)
 
     def _expire(self) -> None:
         self._expired = self._task.cancel()

@@ -12,16 +12,34 @@ from .._outcome.results import Head, shape_of
 from .._outcome.unseen import READ_IT, RUN_IT
 from .._outcome.verdict import Facts, describe
 from .attempt import Attempt
+from .observed import observe, unread_body
+from .streams import Stream
 
 
-def end_with_result(attempt: Attempt, result: object) -> None:
-    shape, gate = shape_of(type(result)), attempt.gate
+def end_with_result(attempt: Attempt, result: object, can_observe: bool = True) -> None:
+    """Ends the call now, or with the body or stream that the caller will read from `result`."""
+    shape, gate, source = shape_of(type(result)), attempt.gate, None
     if head := shape.head_of(result):
         judge(attempt, head)
+        source = unread_body(result)
     elif shape.is_unrun_query(result):
         gate.shared.unseen.warn(shape.kind, gate, RUN_IT)
         attempt.end_unrun()
-    elif shape.is_stream:
+    elif shape.stream in ("open", "manager"):
+        source = result
+    if (
+        source is not None
+        and can_observe
+        and not attempt.ended
+        and observe(stream := Stream(attempt), source)
+    ):
+        if shape.stream == "manager":
+            stream.pause()
+        else:
+            attempt.timeout, attempt.first_item_limit = None, attempt.stream_timeout or 0
+            stream.hand_over()
+        return
+    if shape.stream:
         gate.shared.unseen.warn(shape.kind, gate, READ_IT)
     attempt.succeed()
 

@@ -166,7 +166,7 @@ def _had_no_time(error: BaseException) -> bool:
 
 
 def is_the_dependencys(error: BaseException) -> bool:
-    """Whether the error is or wraps a timeout, a failed status, or an error of a connection."""
+    """Whether the error is or wraps a timeout, a failed status or connection, or an error event."""
     *_, root = causes = list(_causes(error))
     return _is_lost_database(root) or any(
         is_of_the_network(cause)
@@ -175,6 +175,8 @@ def is_the_dependencys(error: BaseException) -> bool:
         or str(getattr(cause, "sqlstate", ""))[:2] in _FAILED_SQL_CLASSES
         or grpc_code(cause) in _FAILED_CODES
         or is_failure_status(_any_status(cause))
+        # SDKs raise an error event with its body and their request, but without a failed status.
+        or (getattr(cause, "body", None) and hasattr(cause, "request") and _any_status(cause) < 300)
         for cause in causes
     )
 

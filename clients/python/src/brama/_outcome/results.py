@@ -6,7 +6,7 @@ It knows their types by name, so it imports none of their libraries.
 from collections.abc import Mapping
 from contextlib import suppress
 from types import AsyncGeneratorType
-from typing import Any, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from .failure import package_of
 from .fields import stored_in
@@ -38,6 +38,8 @@ _QUERIES = {
 _MAX_TYPES = 512
 # Files, connections and collections are finished results, whatever their names.
 _OF_FINISHED = ("read", "write", "recv", "receive", "__len__")
+# An open stream, a context manager that opens one, or a stream whose items the client cannot see.
+StreamKind = Literal["open", "manager", "unseen"]
 
 
 class Head(NamedTuple):
@@ -52,7 +54,7 @@ class Shape(NamedTuple):
     kind: type
     status_attribute: str | None = None
     rows_attribute: str | None = None
-    is_stream: bool = False
+    stream: StreamKind | None = None
 
     def head_of(self, result: Any) -> Head | None:
         """None unless the result is a response."""
@@ -78,7 +80,7 @@ def shape_of(kind: type) -> Shape:
         status, rows = (
             next((known[n] for n in names if n in known), None) for known in (_RESPONSES, _QUERIES)
         )
-        shape = Shape(kind, status, rows, _is_stream(kind))
+        shape = Shape(kind, status, rows, _stream_kind(kind))
     if len(_shapes) >= _MAX_TYPES:
         _shapes.clear()
     _shapes[id(kind)] = shape
@@ -90,14 +92,15 @@ def is_of_a_database(*objects: object) -> bool:
     return any(hasattr(type(each), name) for each in objects for name in ("execute", "commit"))
 
 
-def _is_stream(kind: type) -> bool:
+def _stream_kind(kind: type) -> StreamKind | None:
     def has(*names: str) -> bool:
         return any(hasattr(kind, name) for name in names)
 
     if kind is AsyncGeneratorType:
-        return True
-    names = " ".join(base.__name__ for base in kind.__mro__)
-    if "StreamManager" in names or "ResponseContextManager" in names:
-        return has("__enter__", "__aenter__")
+        return "unseen"
+    names, is_manager = " ".join(base.__name__ for base in kind.__mro__), has("__enter__", "__aenter__")
+    if is_manager and ("StreamManager" in names or "ResponseContextManager" in names):
+        return "manager" if "StreamManager" in names else "unseen"
     yields = has("__next__", "__aiter__") or (has("__iter__") and has("close"))
-    return "Stream" in names and yields and not has(*_OF_FINISHED)
+    is_stream = ("Stream" in names and yields) or (has("__anext__") and not is_manager)
+    return "open" if is_stream and not has(*_OF_FINISHED) else None

@@ -60,8 +60,8 @@ class Failure:
         # The names of types that replace the class, if the circuit has a rule for them.
         self.types = types
         self.facts = TIMED_OUT if error_class == "timeout" else NO_FACTS
-        # The seconds for which the call ran. They are set when it is counted.
-        self.duration = 0.0
+        # The seconds for which the call ran, or None for a broken stream. Set when it is counted.
+        self.duration: float | None = 0.0
 
     @property
     def reason(self) -> str:

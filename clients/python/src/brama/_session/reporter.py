@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from math import inf
 
 from .._admission.gate import Gate
-from .._admission.outcomes import KINDS
+from .._admission.outcomes import KINDS, total_successes
 from .._base.clock import real_time
 from .._base.jitter import jitter
 from .._base.log import log
@@ -204,4 +204,5 @@ class Reporter:
 
 
 def _count(items: list[Json]) -> int:
-    return sum(item["summary"][kind] for item in items for kind in KINDS)
+    others = sum(item["summary"][kind] for item in items for kind in KINDS if kind != "successes")
+    return others + sum(total_successes(item["summary"], item.get("streams", {})) for item in items)

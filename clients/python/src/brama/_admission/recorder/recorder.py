@@ -25,6 +25,7 @@ from .rate_alarm import RateAlarm
 from .report_buffer import ReportBuffer
 from .sampler import share_of
 from .streak import Streak
+from .streams import Streams
 
 # The most calls that one streak stores.
 _MAX_STREAK = 4096
@@ -39,6 +40,7 @@ class Recorder:
         self.buffer = ReportBuffer(shared, key, state)
         self.rate_alarm = RateAlarm(shared, key)
         self.load = Load(shared)
+        self.streams = Streams(shared, state)
         self.unanswered = Unanswered()
         # Whether the next success causes an early report.
         self.report_next_success = False
@@ -61,8 +63,19 @@ class Recorder:
 
     # The general path
 
-    def count_end(self, call: Running, kind: Kind, failure: Failure | None, draw: float, now: float) -> None:
-        """Counts the end of a call. `draw` is random, from 0 to 1, and can sample it."""
+    def count_end(
+        self,
+        call: Running,
+        kind: Kind,
+        failure: Failure | None,
+        draw: float,
+        now: float,
+        is_early: bool = False,
+    ) -> None:
+        """Counts the end of a call, or with `is_early` the success of a stream that goes on.
+
+        `draw` is random, from 0 to 1, and can sample the call.
+        """
         state, stalls = self._state, self._shared.stalls
         # After a pause during the call, its outcome says nothing about the dependency.
         if call.began < stalls.resumed_at:
@@ -72,7 +85,8 @@ class Recorder:
                 call.ticket = UNCOUNTED
         if failure:
             excused = failure.error_class == TIMEOUT and call.lost_its_time(stalls, now)
-            failure.error_class, failure.duration = self.class_of(failure), now - call.began
+            failure.error_class = self.class_of(failure)
+            failure.duration = now - call.began if call.first_item_at is None else None
             if excused or state.view.rule_of(failure.error_class) in state.view.ignored:
                 kind = "ignored"
         elif kind == "successes":
@@ -88,9 +102,11 @@ class Recorder:
                 state.breaker.probe = None
             if not call.was_slow:
                 self.buffer.add(call.ticket, "ignored", now)
+        elif call.counted_early and not failure and self.streams.count_by_first_item():
+            self.buffer.old.streams["completed"] += 1
         # A slow probe with a permit was reported when it became slow, so its end does not count.
         elif not (call.was_slow and call.ticket.permit):
-            self._count_result(call, failure, draw, now)
+            self._count_result(call, failure, draw, now, is_early)
 
     def class_of(self, failure: Failure) -> str:
         """A rule for the error's type replaces the class, unless the policy ignores that class."""
@@ -100,7 +116,9 @@ class Recorder:
                 return name
         return failure.error_class
 
-    def _count_result(self, call: Running, failure: Failure | None, draw: float, now: float) -> None:
+    def _count_result(
+        self, call: Running, failure: Failure | None, draw: float, now: float, is_early: bool
+    ) -> None:
         """Counts a success or a failure, and asks for an early report if the view wants one."""
         state, work_queue, ticket = self._state, self._shared.work_queue, call.ticket
         report = state.report
@@ -121,6 +139,13 @@ class Recorder:
             self._last_failure, self._failed_at = failure, now
         else:
             state.shadow_breaker.close()
+        if is_early:
+            item.streams["first_items"] += 1
+        elif fault and call.first_item_at is not None:
+            item.streams["broken"] += 1
+            self.streams.longest_break = max(self.streams.longest_break or 0, now - call.began)
+        elif not failure and (state.is_current(ticket) or ticket.probe):
+            self.streams.longest_break = None
         if fault:
             state.shadow_breaker.add(1, True, state.view.offline, now)
         # The success of a probe that was replaced closes the breaker too.
@@ -197,9 +222,10 @@ class Recorder:
         """Ends the streak, and decides whether the next successes can be quiet."""
         self._end_streak()
         state, rules = self._state, self._state.view.offline
-        # A success cannot be quiet if it ends a run, must be reported at once, or counts for the
-        # offline breaker's failure rate.
+        # A success cannot be quiet if it ends a run or follows a broken stream, must be reported at
+        # once, or counts for the offline breaker's failure rate.
         matters = state.runs or self.report_next_success or (state.breaker and rules.rate)
+        matters = matters or self.streams.longest_break is not None
         self._quiet = None
         if steady and not matters and not (rules.rate and self.rate_alarm.window.lacks_only_calls(rules)):
             self._quiet = state.ticket
@@ -211,8 +237,8 @@ class Recorder:
     def begin_streak(self, call: Running, failure: Failure) -> None:
         """Tries to begin a streak, after `count_end` has counted a failure of a steady circuit."""
         state, view, report = self._state, self._state.view, self._state.report
-        # A streak would hide a success that the view wants reported at once.
-        waits = self.report_next_success and not report.failures
+        # A streak would hide a success that must be reported at once, or follows a broken stream.
+        waits = (self.report_next_success and not report.failures) or self.streams.longest_break is not None
         if call.ticket is not state.ticket or call.was_slow or view.offline.rate or waits:
             return
         if view.counts_as_client_error(failure):  # A streak would count it as a failure.

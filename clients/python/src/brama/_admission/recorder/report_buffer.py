@@ -74,7 +74,7 @@ class ReportBuffer:
         return max(self.recovered_at, now - max(self._state.view.offline.window, 2 * interval))
 
     def is_empty(self) -> bool:
-        return not (self.items or self.old.summary.counts or self.old.has_slow or self.period.began < inf)
+        return self.old.is_empty() and not (self.items or self.period.began < inf)
 
     def item_for(
         self, generation: int | None, permit: str, failure: Failure | None, rule: str, now: float
@@ -108,13 +108,14 @@ class ReportBuffer:
             self.old.results.add_totals(item.results)
             self.old.facts.extend(item.facts)
             self.old.add_client_errors(item.client_errors)
+            self.old.streams += item.streams
             self.old.has_slow |= item.has_slow
             self.old.failure = item.failure or self.old.failure
 
     def take(self, report: Reporting, generation: int | None, regular: bool) -> list[tuple[float, Json]]:
         """Removes all items, and returns each with the time of its first outcome."""
         items, self.items = self.items, []
-        if self.old.summary.counts or self.old.has_slow:
+        if not self.old.is_empty():
             items.insert(0, self.old)
             self.old = Item()
         # All items but one get an empty `sample`, so that no call counts twice for a rate.
