@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
-from conformance.cluster import Cluster
+from conformance.cluster import Cluster, clean_environment
 
 from . import calls, fleets, node_example, table
 from .databases import Databases
@@ -101,6 +101,9 @@ def main() -> bool:
             row for path in ([options.table] if options.table else own_tables) for row in table.read(path)
         ]
         expected = [row for row in rows if row.language in options.languages and options.only in row.library]
+        if "python" in options.languages and not options.only:
+            example = [str(_FOLDER / "python/driver"), "example"]
+            subprocess.run(example, env=clean_environment() | cluster.environment, check=True)
         return _compare(observed, expected) and (not options.fleets or _check_fleets(found, options.jobs))
 
 

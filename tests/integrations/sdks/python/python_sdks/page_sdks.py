@@ -3,8 +3,9 @@
 import asyncio
 import os
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -48,17 +49,35 @@ def _check_sdks(page: Any) -> None:
 
 
 def _check_streams(page: Any) -> None:
-    with counting(page.model, successes=1, failures=1, ignored=1):
-        _answers.extend(2 * [_OPENAI["stream"]])
-        assert list(page.answer(_MESSAGES)) == [next(page.answer(_MESSAGES))] == ["Hello"]
-        assert _error_of(lambda: list(page.answer(_MESSAGES)), _OPENAI["stream_error"]) == "APIError"
-
-    with warning_of("Stream", "MessageStreamManager"):
-        for _ in range(2):
+    for answer in (page.answer, page.answer_in_block):
+        with counting(page.model, successes=1, failures=1):
+            assert _error_of(partial(_read, answer), _OPENAI["stream_error"]) == "APIError"
             _answers.append(_OPENAI["stream"])
-            page.model.call(page.ai.chat.completions.create, **_QUESTION, stream=True).close()
-            page.model.call(page.claude.messages.stream, **_QUESTION)
-            page.model.call(page.ai.chat.completions.create, **_QUESTION)
+            assert _read(answer) == ["Hello"]
+    with counting(page.model, successes=1, ignored=1):
+        _answers.extend(2 * [_OPENAI["stream"]])
+        assert next(page.answer(_MESSAGES)) == next(page.answer_in_block(_MESSAGES)) == "Hello"
+
+    def read_returned() -> None:
+        with page.model.call(page.claude.messages.stream, **_QUESTION) as stream:
+            assert stream.get_final_text() == "Hello"
+
+    with warning_of("ResponseContextManager"), counting(page.model, successes=2, failures=1):
+        assert _error_of(read_returned, APIS["anthropic"]["stream_error"]) == "APIStatusError"
+        assert _error_of(read_returned, APIS["anthropic"]["stream"]) == ""
+        page.model.call(page.ai.chat.completions.with_streaming_response.create, **_QUESTION)
+    errors = list[Exception]()
+    for name in ("stream_error", "invalid"):
+        _answers.append(_OPENAI[name])
+        try:
+            _read(page.read_texts)
+        except Exception as error:
+            errors.append(error)
+    assert list(map(page.is_temporary, errors)) == [True, False], errors
+
+
+def _read(answer: Callable[[object], Iterator[str]]) -> list[str]:
+    return list(answer(_MESSAGES))
 
 
 def _check_aiohttp(page: Any, url: str) -> None:
@@ -87,7 +106,8 @@ def _check_failed_calls(page: Any) -> None:
 
 def _check_rejected_calls(page: Any) -> None:
     page.model.open(expiry=600)
-    texts, pauses = page.answer(_MESSAGES), list[float]()
+    texts, pauses = page.answer_in_block(_MESSAGES), list[float]()
+    assert error_of(page.answer, _MESSAGES) == "Rejected"
     assert _error_of(lambda: next(texts)) == "Rejected"
     assert _error_of(lambda: page.ask_any(_MESSAGES), APIS["anthropic"]["ok"]) == ""
     assert error_of(page.ask_again.retry_with(sleep=pauses.append), _MESSAGES) == "Rejected"
