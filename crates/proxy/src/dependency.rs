@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use brama_client::CircuitName;
@@ -25,6 +25,8 @@ pub(crate) struct Dependency<B> {
     pub(crate) metrics: Arc<Metrics>,
     /// Cancelled when the proxy begins to stop, or a reload removes the listener.
     pub(crate) stopping: CancellationToken,
+    /// Set once all dependencies of the same configuration exist. The links form no cycle.
+    pub(crate) fallback: OnceLock<Arc<Self>>,
     calls: RunningCalls,
     /// For the paths without a prefix.
     main: Route,
@@ -32,11 +34,13 @@ pub(crate) struct Dependency<B> {
     prefixed: Vec<(Vec<u8>, Route)>,
 }
 
-/// A circuit, and the timeout of its calls.
+/// A circuit, and the timeouts of its calls.
 #[derive(Clone)]
 pub(crate) struct Route {
     pub(crate) guard: Arc<Guard>,
+    /// It is at most `stream_timeout`, because no body begins before its response's headers.
     pub(crate) timeout: Duration,
+    pub(crate) stream_timeout: Option<Duration>,
     pub(crate) metrics: Arc<Metrics>,
 }
 
@@ -49,12 +53,19 @@ impl<B> Dependency<B> {
         before: Option<&Self>,
         mut route: impl FnMut(&CircuitName, Duration) -> Route,
     ) -> Self {
-        let main = route(&settings.circuit, settings.timeout);
+        let mut route = |circuit, timeout: Duration, stream_timeout: Option<Duration>| Route {
+            stream_timeout,
+            ..route(circuit, timeout.min(stream_timeout.unwrap_or(timeout)))
+        };
+        let main = route(&settings.circuit, settings.timeout, settings.stream_timeout);
         let base = settings.upstream.url.path().trim_end_matches('/');
         let mut prefixed = Vec::new();
         for own in &settings.routes {
             let prefix = [base, own.prefix.trim_end_matches('/')].concat();
-            prefixed.push((prefix.into_bytes(), route(&own.circuit, own.timeout)));
+            prefixed.push((
+                prefix.into_bytes(),
+                route(&own.circuit, own.timeout, own.stream_timeout),
+            ));
         }
         prefixed.sort_by_key(|(prefix, _)| Reverse(prefix.len()));
         Self {
@@ -63,6 +74,7 @@ impl<B> Dependency<B> {
             pool,
             metrics: main.metrics.clone(),
             stopping: before.map(|it| it.stopping.clone()).unwrap_or_default(),
+            fallback: OnceLock::new(),
             calls: before.map(|it| it.calls.clone()).unwrap_or_default(),
             main,
             prefixed,

@@ -1,5 +1,7 @@
 //! Reads the file of `brama proxy --config`. Its keys are the names of the flags.
 
+mod own_headers;
+
 use std::marker::PhantomData;
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
@@ -9,12 +11,13 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use brama_client::CircuitName;
+use http::HeaderName;
 use serde::de::{self, Visitor};
 use serde::{Deserialize, Deserializer};
 use toml::Spanned;
 
 use crate::message::origin::Origin;
-use crate::settings::{Config, RouteSettings, Settings, StartError, check_prefix, check_timeout};
+use crate::settings::{Config, Fallback, RouteSettings, Settings, StartError, check_prefix, check_timeout};
 use crate::upstream::tls::{SystemRoots, Tls};
 
 /// Why a file does not give a [`Config`].
@@ -58,6 +61,7 @@ struct Entry {
     listen: Spanned<Text<SocketAddr>>,
     upstream: Spanned<Text<Origin>>,
     timeout: Spanned<Text<Duration>>,
+    stream_timeout: Option<Spanned<Text<Duration>>>,
     idle_timeout: Option<Spanned<Text<Duration>>>,
     max_calls: Option<NonZeroU32>,
     max_connections: Option<NonZeroU32>,
@@ -74,6 +78,12 @@ struct Entry {
     allow_web_pages: bool,
     #[serde(default)]
     allow_host: Vec<Spanned<String>>,
+    headers: Option<Spanned<toml::Value>>,
+    fallback: Option<Spanned<String>>,
+    #[serde(default)]
+    fallback_headers: Vec<Text<HeaderName>>,
+    #[serde(default)]
+    fallback_query: bool,
     #[serde(default, deserialize_with = "tables")]
     route: Vec<RouteEntry>,
 }
@@ -84,6 +94,7 @@ struct RouteEntry {
     prefix: Spanned<String>,
     name: Spanned<String>,
     timeout: Option<Spanned<Text<Duration>>>,
+    stream_timeout: Option<Spanned<Text<Duration>>>,
 }
 
 /// The bytes of the file that are wrong, and why.
@@ -145,7 +156,7 @@ fn parse(text: &str, folder: &Path) -> Result<Config, Mistake> {
         }
     };
     for entry in &file.dependency {
-        let settings = entry.settings(folder)?;
+        let settings = entry.settings(folder, &file.dependency)?;
         let checked = settings.check().and_then(|()| Tls::load(&settings, &mut roots));
         checked.map_err(|error| entry.locate(&error, folder))?;
         check_free(&entry.listen, &dependencies)?;
@@ -156,6 +167,9 @@ fn parse(text: &str, folder: &Path) -> Result<Config, Mistake> {
             ));
         }
         dependencies.push(settings);
+    }
+    for (entry, settings) in file.dependency.iter().zip(&dependencies) {
+        (settings.check_fallback(&dependencies)).map_err(|error| entry.locate(&error, folder))?;
     }
     if let Some(listen) = &file.admin_listen {
         check_free(listen, &dependencies)?;
@@ -168,7 +182,7 @@ fn parse(text: &str, folder: &Path) -> Result<Config, Mistake> {
 }
 
 impl Entry {
-    fn settings(&self, folder: &Path) -> Result<Settings, Mistake> {
+    fn settings(&self, folder: &Path, all: &[Self]) -> Result<Settings, Mistake> {
         let path = |path: &Spanned<PathBuf>| folder.join(path.get_ref());
         let (listen, upstream) = (self.listen.get_ref().0, self.upstream.get_ref().0.clone());
         let usual = Settings::new(
@@ -203,9 +217,36 @@ impl Entry {
                 .max_connections
                 .map_or(usual.max_connections, |most| most.get() as usize),
             max_calls: self.max_calls.map(|most| most.get() as usize),
+            stream_timeout: self.stream_timeout.as_ref().map(timeout).transpose()?,
             routes: self.routes()?,
+            headers: match &self.headers {
+                Some(table) => {
+                    own_headers::read(table.get_ref(), folder).map_err(|error| at(table, error))?
+                }
+                None => Vec::new(),
+            },
+            fallback: self.fallback(all)?,
             ..usual
         })
+    }
+
+    /// The name is sought in its own scope, unless only one dependency has it.
+    fn fallback(&self, all: &[Self]) -> Result<Option<Fallback>, Mistake> {
+        let Some(name) = &self.fallback else {
+            return match self.fallback_query || !self.fallback_headers.is_empty() {
+                true => Err(at(
+                    &self.name,
+                    "fallback_headers and fallback_query need fallback",
+                )),
+                false => Ok(None),
+            };
+        };
+        let named: Vec<_> = all.iter().filter(|other| other.name == *name).collect();
+        Ok(Some(Fallback {
+            dependency: if let [only] = named[..] { only } else { self }.circuit(name)?,
+            allowed_headers: self.fallback_headers.iter().map(|it| it.0.clone()).collect(),
+            allows_query: self.fallback_query,
+        }))
     }
 
     fn routes(&self) -> Result<Vec<RouteSettings>, Mistake> {
@@ -220,10 +261,12 @@ impl Entry {
                     format!("another route has the prefix {prefix}"),
                 ));
             }
+            let stream_timeout = route.stream_timeout.as_ref().or(self.stream_timeout.as_ref());
             routes.push(RouteSettings {
                 prefix: prefix.clone(),
                 circuit: self.circuit(&route.name)?,
                 timeout: timeout(route.timeout.as_ref().unwrap_or(&self.timeout))?,
+                stream_timeout: stream_timeout.map(timeout).transpose()?,
             });
         }
         Ok(routes)
@@ -247,6 +290,9 @@ impl Entry {
             }
             StartError::CaWithoutTls => self.upstream_ca.as_ref().map(Spanned::span),
             StartError::CertificateWithoutTls => self.client_cert.as_ref().map(Spanned::span),
+            StartError::UnknownFallback(_) | StartError::FallbackCycle(_) => {
+                self.fallback.as_ref().map(Spanned::span)
+            }
             StartError::AllowedHost(host) => {
                 let mut hosts = self.allow_host.iter();
                 hosts
@@ -297,6 +343,16 @@ impl FromText for SocketAddr {
     fn from_text(text: &str) -> Result<Self, String> {
         text.parse()
             .map_err(|_| format!("{text:?} is not {}", Self::EXPECTED))
+    }
+}
+
+impl FromText for HeaderName {
+    const EXPECTED: &str = "the name of a header, without a value or a wildcard";
+
+    /// The message leaves out the text, which can have a key.
+    fn from_text(text: &str) -> Result<Self, String> {
+        let name = text.parse().ok().filter(|_| !text.contains('*'));
+        name.ok_or_else(|| format!("expected {}", Self::EXPECTED))
     }
 }
 

@@ -55,6 +55,8 @@ fn origin() -> Origin {
 fn door(origin: &Origin) -> Door<'_> {
     Door {
         origin,
+        own_headers: &[],
+        has_fallback: false,
         aliases: Some(&[]),
         allows_pages: false,
     }

@@ -3,13 +3,13 @@
 //! | the call | counts as |
 //! | --- | --- |
 //! | has a whole response, or its caller leaves a flowing body | [`OwnedPermit::responded`] says |
-//! | has no response, or a cut one | a failure |
+//! | has no response, a cut one, or an [error event](crate::message::events) | a failure |
 //! | loses its caller while it waits for the upstream | cancelled, which only the throttle counts |
 //! | is a [redirect](crate::redirects) that its caller follows | a part of the next call |
 //! | ends in another way before the first byte of a good body | ignored |
 //!
-//! A good head alone is no answer: many servers send it before they begin the work. So a call runs,
-//! for its latency and for a limit, until the first byte of its body.
+//! Many servers send good headers before they begin the work, so these alone are no answer. The
+//! body is a stream: the client learns of each piece or event as an [item](OwnedPermit::item).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -17,15 +17,16 @@ use std::time::Duration;
 
 use brama_client::{
     CallError, CallOutcome, Circuit, Classified, Error, Failure, HttpStatus, OwnedPermit, Policy,
+    SheddingRejectionCause,
 };
-use bytes::Bytes;
-use http::header::CONTENT_TYPE;
-use http::{HeaderMap, Response, StatusCode};
+use http::{HeaderMap, StatusCode};
 use tokio::time::{Instant, timeout};
 
 use crate::error_log::ErrorLog;
 use crate::limits::{CallSlot, MAX_ERROR_BYTES, URGENT_OUTCOME};
-use crate::message::{error_codes, responses};
+use crate::message::error_codes;
+use crate::message::events::{Events, Seen};
+use crate::message::responses::Rejection;
 use crate::metrics::{Metrics, TOO_MANY_CALLS};
 use crate::problem::{Kind, Problem};
 use crate::redirects::Redirects;
@@ -47,16 +48,18 @@ pub(crate) struct Guard {
 /// An admitted request. Dropping it reports what is known: the status, or else nothing.
 #[derive(Debug)]
 pub(crate) struct Call {
-    guard: Arc<Guard>,
+    pub(crate) guard: Arc<Guard>,
     /// `None` once the outcome is reported.
     permit: Option<OwnedPermit>,
     _slot: CallSlot,
     known: Known,
     /// When to [report](Call::report) a failed status, although its body goes on.
     pub(crate) due_at: Option<Instant>,
-    /// A probe succeeds with the first piece of its body from this time on.
-    proves_at: Option<Instant>,
+    /// Set for a probe whose next item may take minutes, so that the first one has to do.
+    ends_at_first_item: bool,
     stream: Option<Stream>,
+    /// Set while a good response has server-sent events, and none was an error.
+    events: Option<Box<Events>>,
     /// Whether a byte of the response's body has come.
     pub(crate) has_data: bool,
     /// The start of the current silence, once that has lasted for the timeout.
@@ -122,10 +125,16 @@ impl Guard {
         self: &Arc<Self>,
         slot: Option<CallSlot>,
         target: &[u8],
-    ) -> Result<Call, Box<Response<Bytes>>> {
+    ) -> Result<Call, Box<Rejection>> {
         let Some(slot) = slot else {
-            let why = "the dependency has its limit of running calls in this proxy";
-            return Err(self.reject(TOO_MANY_CALLS, why, Some(1)));
+            return Err(self.reject(Rejection {
+                circuit: self.circuit.name().clone(),
+                cause: TOO_MANY_CALLS,
+                shedding_cause: None,
+                why: "the dependency has its limit of running calls in this proxy".to_owned(),
+                retry_after_secs: Some(1),
+                allows_fallback: false,
+            }));
         };
         let admission = match self.redirects.follow(target) {
             Some(permit) => Ok(permit),
@@ -134,7 +143,15 @@ impl Guard {
         let permit = match admission {
             Ok(permit) => Some(permit),
             Err(rejected @ CallError::Rejected { cause, .. }) => {
-                return Err(self.reject(cause.name(), &rejected.to_string(), rejected.retry_after_secs()));
+                let shedding_cause = rejected.shedding_cause();
+                return Err(self.reject(Rejection {
+                    circuit: self.circuit.name().clone(),
+                    cause: cause.name(),
+                    shedding_cause: shedding_cause.map(SheddingRejectionCause::name),
+                    why: rejected.to_string(),
+                    retry_after_secs: rejected.retry_after_secs(),
+                    allows_fallback: shedding_cause != Some(SheddingRejectionCause::Yielding),
+                }));
             }
             // The name is valid, and the client has room for far more circuits than a file has.
             Err(_) => None,
@@ -146,17 +163,18 @@ impl Guard {
             _slot: slot,
             known: Known::Nothing,
             due_at: None,
-            proves_at: None,
+            ends_at_first_item: false,
             stream: None,
+            events: None,
             has_data: false,
             paused_since: None,
             has_outlasted_pause: false,
         })
     }
 
-    fn reject(&self, cause: &'static str, why: &str, retry_after_secs: Option<u64>) -> Box<Response<Bytes>> {
-        self.metrics.count_rejection(cause);
-        responses::rejection(self.circuit.name(), cause, why, retry_after_secs).into()
+    fn reject(&self, rejection: Rejection) -> Box<Rejection> {
+        self.metrics.count_rejection(rejection.cause);
+        rejection.into()
     }
 
     /// The proxy answers a request of this circuit with an error of its own.
@@ -185,45 +203,59 @@ impl Call {
             self.due_at = Some(now + URGENT_OUTCOME);
             return self.stop_timing();
         }
+        self.events = Events::of(headers);
         if !has_length {
-            let kind = headers.get(CONTENT_TYPE).map(|kind| kind.as_bytes());
-            self.stream = Some(
-                match kind.is_some_and(|kind| kind.starts_with(b"text/event-stream")) {
-                    true => Stream::Events,
-                    false => Stream::Other,
-                },
-            );
+            self.stream = Some(self.events.as_ref().map_or(Stream::Other, |_| Stream::Events));
         }
         // Such a stream waits for its next event, and not in a queue.
-        let are_normal = self.are_normal(now);
-        if are_normal {
+        if self.are_normal(now) {
             self.stop_timing();
-        }
-        if self.permit.as_ref().is_some_and(OwnedPermit::is_probe) {
-            self.proves_at = Some(if are_normal { now } else { now + URGENT_OUTCOME });
+            self.ends_at_first_item = self.permit.as_ref().is_some_and(OwnedPermit::is_probe);
         }
     }
 
-    /// A piece of the body has arrived. Most pieces need no clock.
+    /// A piece of the body has arrived.
     pub(crate) fn on_data(&mut self, data: &[u8], is_last: bool) {
-        // Most bodies have one piece. Their end follows at once, which saves a lock of the client.
-        if !std::mem::replace(&mut self.has_data, true) && !is_last {
-            self.on_answer();
-            self.stop_timing();
-        }
+        self.has_data = true;
+        self.on_answer();
         self.has_outlasted_pause |= self.paused_since.take().is_some();
         if let Known::Error(error) = &mut self.known {
             let start = &mut error.2;
-            start.extend_from_slice(&data[..data.len().min(MAX_ERROR_BYTES - start.len())]);
+            return start.extend_from_slice(&data[..data.len().min(MAX_ERROR_BYTES - start.len())]);
         }
-        if !is_last && self.proves_at.is_some_and(|at| at <= Instant::now()) {
-            self.report();
+        match self
+            .events
+            .as_mut()
+            .map_or(Seen::Item, |events| events.read(data))
+        {
+            Seen::Error(codes) => self.on_error_event(&codes),
+            // Most bodies have one piece. Their end follows at once, as in any other call.
+            _ if is_last => {}
+            Seen::Item if self.ends_at_first_item => self.report(),
+            Seen::Item => self.permit.iter_mut().for_each(OwnedPermit::item),
+            Seen::Nothing => {}
         }
     }
 
     /// The body is complete.
     pub(crate) fn on_end(mut self) {
         self.on_answer();
+        if let Some(Seen::Error(codes)) = self.events.take().map(|events| events.end()) {
+            self.on_error_event(&codes);
+        }
+    }
+
+    /// Reports at once, because a reader stops at such an event even if the stream stays open.
+    fn on_error_event(&mut self, codes: &[String]) {
+        // This keeps the codes that the cluster may learn. The status goes with the reason.
+        let with = |codes| HttpStatus::failure_of(StatusCode::BAD_GATEWAY, &HeaderMap::new(), codes);
+        let mut failure = with(codes).unwrap_or_default();
+        // The client sends no facts with a class of our own, so a known code takes its place.
+        let has_known_code = with(&[]).as_ref() != Some(&failure);
+        failure.class = (!has_known_code).then(|| "error_event".into());
+        failure.reason = "the upstream has sent an error event".to_owned();
+        self.known = Known::Failure(failure.into());
+        self.report();
     }
 
     /// The body has been silent for the timeout. A caller that is patient gets the rest.
@@ -266,7 +298,7 @@ impl Call {
     /// Reports what is known, unless the call has an outcome.
     pub(crate) fn report(&mut self) {
         let known = std::mem::replace(&mut self.known, Known::Reported);
-        (self.due_at, self.proves_at) = (None, None);
+        (self.due_at, self.events) = (None, None);
         let metrics = &self.guard.metrics;
         if !matches!(known, Known::Reported) {
             metrics.running_calls.fetch_sub(1, Relaxed);

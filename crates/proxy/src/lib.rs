@@ -33,6 +33,7 @@ mod guard;
 mod upstream;
 
 mod dependency;
+mod fallback;
 mod file;
 
 mod caller;
@@ -51,5 +52,5 @@ pub use crate::file::FileError;
 pub use crate::message::origin::{Origin, OriginError};
 pub use crate::reload::{Environment, Reloader};
 pub use crate::server::Proxy;
-pub use crate::settings::{Config, RouteSettings, Settings, StartError};
+pub use crate::settings::{Config, Fallback, RouteSettings, Settings, StartError};
 pub use crate::upstream::forward_proxy::ProxyVariables;

@@ -11,14 +11,14 @@ pub(crate) const MAX_HEAD_BYTES: usize = 32 * 1024;
 pub(crate) const MAX_HEADERS: usize = 100;
 /// The longest time from the first byte of a request's head to its last.
 pub(crate) const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// The start of an error's body in which the provider's code is sought.
+/// The start of an error's body, or of a server-sent event, in which the provider's code is sought.
 pub(crate) const MAX_ERROR_BYTES: usize = 4096;
 
 /// A caller that leaves within this time has changed its mind, and has not waited in vain.
 pub(crate) const EARLY_LEAVE: Duration = Duration::from_millis(250);
 /// A caller that closes its direction during a response has left, if the response pauses this long.
 pub(crate) const UNSURE_END: Duration = Duration::from_millis(250);
-/// A failed status waits this long for its body. A probe's body that flows so long is a success.
+/// A failed status waits this long for its body.
 pub(crate) const URGENT_OUTCOME: Duration = Duration::from_secs(1);
 /// The body of a request with `Expect: 100-continue` waits this long for the upstream's consent.
 pub(crate) const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -4,6 +4,7 @@ pub(crate) mod chunks;
 pub(crate) mod cookies;
 pub(crate) mod division;
 pub(crate) mod error_codes;
+pub(crate) mod events;
 pub(crate) mod head;
 pub(crate) mod headers;
 pub(crate) mod location;

@@ -7,6 +7,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use brama_client::{CallOutcome, CircuitName, RejectionCause};
+use parking_lot::Mutex;
 
 use crate::problem::Kind;
 
@@ -38,6 +39,8 @@ pub(crate) struct Metrics {
     calls: [AtomicU64; OUTCOMES.len()],
     rejections: [AtomicU64; CAUSES.len() + 1],
     errors: [AtomicU64; Kind::ALL.len()],
+    /// By the dependency that has taken the rejected requests.
+    fallbacks: Mutex<BTreeMap<CircuitName, u64>>,
     pub(crate) connections: AtomicU64,
     pub(crate) running_calls: AtomicU64,
 }
@@ -55,6 +58,10 @@ impl Metrics {
         if let Some(at) = causes().iter().position(|known| *known == cause) {
             self.rejections[at].fetch_add(1, Relaxed);
         }
+    }
+
+    pub(crate) fn count_fallback(&self, to: &CircuitName) {
+        *self.fallbacks.lock().entry(to.clone()).or_default() += 1;
     }
 
     pub(crate) fn count_error(&self, kind: Kind) {
@@ -103,6 +110,16 @@ pub(crate) fn page(circuits: &BTreeMap<CircuitName, Shown>, is_connected: bool) 
     family("rejections_total", "Rejected calls, by their cause.", &|it| {
         by("cause", &causes(), &it.metrics.rejections)
     });
+    family(
+        "fallbacks_total",
+        "Rejected calls that a fallback has taken.",
+        &|it| {
+            let sample = |(to, count): (&CircuitName, &u64)| {
+                (format!(",upstream=\"{}\"", escaped(&to.to_string())), *count)
+            };
+            it.metrics.fallbacks.lock().iter().map(sample).collect()
+        },
+    );
     family(
         "errors_total",
         "Error responses that the proxy has made itself.",

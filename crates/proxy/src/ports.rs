@@ -55,7 +55,7 @@ pub(crate) enum Accepted {
 
 impl Ports {
     /// Serves these dependencies from now on. The running requests of all others finish.
-    pub(crate) fn replace(&mut self, dependencies: Vec<(Arc<Listener>, Shared)>) {
+    pub(crate) fn replace(&mut self, dependencies: Vec<(Arc<Listener>, Arc<Shared>)>) {
         let mut others = std::mem::take(&mut self.ports);
         for (listener, dependency) in dependencies {
             let is_same = |port: &Port| {
@@ -65,12 +65,12 @@ impl Ports {
             };
             let port = match others.iter().position(is_same).map(|at| others.swap_remove(at)) {
                 Some(port) => {
-                    self.replaced.push(port.current.swap(dependency.into()));
+                    self.replaced.push(port.current.swap(dependency));
                     port
                 }
                 None => Port {
                     listener: Some(listener),
-                    current: Arc::new(Current::from_pointee(dependency)),
+                    current: Arc::new(Current::new(dependency)),
                     tasks: JoinSet::new(),
                     connections: HashMap::new(),
                 },

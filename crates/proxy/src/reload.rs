@@ -88,7 +88,10 @@ impl Reloader {
     /// # Errors
     /// [`StartError`]. The proxy then has all its old settings.
     pub async fn reload(&mut self, config: Config) -> Result<(), StartError> {
-        config.dependencies.iter().try_for_each(Settings::check)?;
+        for settings in &config.dependencies {
+            settings.check()?;
+            settings.check_fallback(&config.dependencies)?;
+        }
         let loaded = tokio::task::spawn_blocking(move || with_tls(config.dependencies)).await??;
         let (mut free, before, old_admin) = self.in_use();
         let mut routes = Routes {
@@ -108,10 +111,14 @@ impl Reloader {
                 .iter()
                 .find(|it| it.address == address && !it.stopping.is_cancelled());
             let route = |circuit: &CircuitName, timeout| routes.get(circuit, timeout);
-            dependencies.push((
-                listener,
-                Shared::new(settings, address, pool, before.map(|it| &**it), route),
-            ));
+            let dependency = Shared::new(settings, address, pool, before.map(|it| &**it), route);
+            dependencies.push((listener, Arc::new(dependency)));
+        }
+        for (_, from) in &dependencies {
+            let name = from.settings.fallback.as_ref().map(|it| &it.dependency);
+            if let Some((_, to)) = (dependencies.iter()).find(|(_, to)| Some(&to.settings.circuit) == name) {
+                from.fallback.get_or_init(|| to.clone());
+            }
         }
         let admin = config
             .admin_listen
@@ -149,7 +156,7 @@ impl Reloader {
     }
 
     /// What the file descriptors allow, so that each caller gets an answer.
-    fn possible_connections(&self, dependencies: &[(Arc<Listener>, Shared)]) -> usize {
+    fn possible_connections(&self, dependencies: &[(Arc<Listener>, Arc<Shared>)]) -> usize {
         let Some(descriptors) = self.descriptors else {
             return usize::MAX;
         };
@@ -222,6 +229,7 @@ impl Routes<'_> {
         let route = Route {
             guard,
             timeout,
+            stream_timeout: None,
             metrics,
         };
         self.known.push(route.clone());

@@ -8,6 +8,7 @@ use std::time::Duration;
 use brama_client::CircuitName;
 use brama_tls::TlsError;
 use http::uri::Authority;
+use http::{HeaderName, HeaderValue};
 
 use crate::message::origin::Origin;
 
@@ -48,6 +49,9 @@ pub struct Settings {
     pub rewrites_redirects: bool,
     /// The longest silence of the upstream in a call, unless a route has its own.
     pub timeout: Duration,
+    /// The longest wait for the first or the next piece of a response's body. `None`: only
+    /// `timeout` and `idle_timeout` apply.
+    pub stream_timeout: Option<Duration>,
     /// The longest pause in a body, and the longest life of an unused connection of a caller.
     pub idle_timeout: Duration,
     /// The most connections of callers. The proxy needs two file descriptors for each.
@@ -56,6 +60,21 @@ pub struct Settings {
     pub max_calls: Option<usize>,
     /// The longest prefix that fits a path wins.
     pub routes: Vec<RouteSettings>,
+    /// Each request to the upstream has these headers, in place of the caller's of the same names.
+    pub headers: Vec<(HeaderName, HeaderValue)>,
+    /// Where the requests go that a circuit of this dependency rejects.
+    pub fallback: Option<Fallback>,
+}
+
+/// Another dependency of the same proxy, and what it may see if its upstream is another host.
+#[derive(Clone, Debug)]
+pub struct Fallback {
+    /// The [`Settings::circuit`] of that dependency.
+    pub dependency: CircuitName,
+    /// The caller's headers that it gets besides those that describe the content.
+    pub allowed_headers: Vec<HeaderName>,
+    /// Whether it gets requests with a query. Otherwise these stay rejected.
+    pub allows_query: bool,
 }
 
 /// The paths of a dependency that have their own circuit and timeout.
@@ -67,6 +86,8 @@ pub struct RouteSettings {
     pub circuit: CircuitName,
     /// As [`Settings::timeout`].
     pub timeout: Duration,
+    /// As [`Settings::stream_timeout`].
+    pub stream_timeout: Option<Duration>,
 }
 
 /// Why a proxy cannot start, or cannot take new settings.
@@ -76,7 +97,7 @@ pub enum StartError {
     /// The address for callers is not loopback, and that is not allowed.
     #[error("{0} is not a loopback address, and a proxy is meant for the programs of one host")]
     NotLoopback(SocketAddr),
-    /// The timeout or the idle timeout is out of range.
+    /// A timeout is out of range.
     #[error("a timeout must be from 1 ms to 24 hours, not {0:?}")]
     Timeout(Duration),
     /// An allowed host is more than a name.
@@ -85,6 +106,12 @@ pub enum StartError {
     /// The prefix of a route is no path.
     #[error("{0:?} is not the start of a path such as /v1/reports, without a query or a wildcard")]
     Prefix(String),
+    /// No dependency has the name of a fallback.
+    #[error("the fallback {0} is not the name of a dependency")]
+    UnknownFallback(CircuitName),
+    /// The fallbacks lead back to a dependency. The text has the names in their order.
+    #[error("the fallbacks form a cycle: {0}; remove one of them")]
+    FallbackCycle(String),
     /// A CA is given for an upstream without TLS.
     #[error("a CA needs an upstream that begins with https://")]
     CaWithoutTls,
@@ -142,10 +169,13 @@ impl Settings {
             is_direct: false,
             rewrites_redirects: true,
             timeout,
+            stream_timeout: None,
             idle_timeout: Duration::from_secs(60),
             max_connections: 1024,
             max_calls: None,
             routes: Vec::new(),
+            headers: Vec::new(),
+            fallback: None,
         }
     }
 
@@ -172,7 +202,26 @@ impl Settings {
             .try_for_each(|route| check_prefix(&route.prefix))?;
         self.timeouts()
             .chain([self.idle_timeout])
+            .chain(self.stream_timeout)
+            .chain(self.routes.iter().filter_map(|route| route.stream_timeout))
             .try_for_each(check_timeout)
+    }
+
+    /// Checks that its fallback is among `all`, and that the chain does not lead back to it.
+    pub(crate) fn check_fallback(&self, all: &[Self]) -> Result<(), StartError> {
+        let find = |to: &Fallback| all.iter().find(|other| other.circuit == to.dependency);
+        if let Some(to) = self.fallback.as_ref().filter(|to| find(to).is_none()) {
+            return Err(StartError::UnknownFallback(to.dependency.clone()));
+        }
+        let mut names = self.circuit.to_string();
+        let chain = std::iter::successors(Some(self), |from| find(from.fallback.as_ref()?));
+        for next in chain.skip(1).take(all.len()) {
+            names += &format!(" -> {}", next.circuit);
+            if next.circuit == self.circuit {
+                return Err(StartError::FallbackCycle(names));
+            }
+        }
+        Ok(())
     }
 
     /// Its own timeout, and those of its routes.

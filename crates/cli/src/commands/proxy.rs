@@ -81,6 +81,10 @@ struct Flags {
     /// little below the timeout of the callers
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, required_unless_present = "config")]
     timeout: Option<Duration>,
+    /// The longest wait for the first or the next piece of a response's body. A longer one ends the
+    /// response as a timeout [default: none]
+    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    stream_timeout: Option<Duration>,
     /// The longest pause in a body, and the longest life of an unused connection of a caller
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = humantime::parse_duration)]
     idle_timeout: Duration,
@@ -216,10 +220,13 @@ fn config_of(flags: Flags) -> Result<Config, CommandError> {
         is_direct: flags.direct,
         rewrites_redirects: !flags.keep_redirects,
         timeout,
+        stream_timeout: flags.stream_timeout,
         idle_timeout: flags.idle_timeout,
         max_connections: flags.max_connections as usize,
         max_calls: flags.max_calls.map(|most| most as usize),
         routes: Vec::new(),
+        headers: Vec::new(),
+        fallback: None,
     };
     Ok(Config {
         dependencies: vec![settings],

@@ -100,8 +100,13 @@ impl Download {
         let mut state = self.state.lock();
         state.answered = state.call.take();
         match state.uploaded {
+            // The next request may go to the first upstream again, and no other caller may get it.
+            Uploaded::All if state.has_login && state.fallback.is_some() => {}
             Uploaded::All if state.has_login => state.own_link = Some(relay.link),
-            Uploaded::All => state.shared.pool.give_back(relay.link, relay.keep_alive),
+            Uploaded::All => {
+                let pool = &state.fallback.as_ref().unwrap_or(&state.shared).pool;
+                pool.give_back(relay.link, relay.keep_alive);
+            }
             Uploaded::Part if relay.is_success => state.last_upload = Some(relay.link.into_task()),
             Uploaded::Nothing | Uploaded::Part | Uploaded::Broken => {}
         }

@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout};
 use crate::caller::Shared;
 use crate::caller::bodies::{Download, Relay, Source, Upload};
 use crate::caller::state::{Phase, State, Uploaded};
+use crate::fallback;
 use crate::limits::{CONTINUE_TIMEOUT, MAX_HEAD_BYTES};
 use crate::message::division::HeadStart;
 use crate::message::location::Location;
@@ -70,20 +71,28 @@ fn for_caller(
     result: Result<Response<Source>, Problem>,
     is_chunked: bool,
 ) -> Response<Download> {
+    let mut locked = state.lock();
+    let was_admitted = locked.call.is_some();
     let mut response = result.unwrap_or_else(|mut problem| {
-        let mut state = state.lock();
-        if state.uploaded == Uploaded::Broken {
+        if locked.uploaded == Uploaded::Broken {
             problem = broken_upload();
         }
-        state.fail(&problem);
-        drop(state);
-        match start {
-            Some(start) => shared.route(start).guard.on_problem(&problem),
-            None => shared.metrics.count_error(problem.kind),
+        match (&locked.call, start) {
+            (Some(call), _) => call.guard.on_problem(&problem),
+            (None, Some(start)) => shared.route(start).guard.on_problem(&problem),
+            (None, None) => shared.metrics.count_error(problem.kind),
         }
+        locked.fail(&problem);
         responses::of_problem(&problem).map(Source::Own)
     });
-    let mut locked = state.lock();
+    if was_admitted && shared.settings.fallback.is_some() {
+        let server = locked.fallback.as_deref().unwrap_or(shared);
+        headers::insert_name(
+            response.headers_mut(),
+            headers::UPSTREAM,
+            &server.settings.circuit,
+        );
+    }
     let has_rest = match locked.uploaded {
         Uploaded::All => false,
         Uploaded::Nothing if matches!(response.body(), Source::Own(_)) => {
@@ -129,25 +138,40 @@ async fn forward(
     shared: &Shared,
     state: &Mutex<State>,
     start: &Result<HeadStart, Problem>,
-    request: Box<Request<Upload>>,
+    mut request: Box<Request<Upload>>,
 ) -> Result<Response<Source>, Problem> {
     let start = start.as_ref().map_err(Problem::clone)?;
     let guard = &shared.route(start).guard;
-    let call = match guard.admit(shared.begin_call(), start.path_and_query()).await {
-        Ok(call) => call,
-        Err(rejection) => return Ok(rejection.map(Source::Own)),
+    let (call, failover) = match guard.admit(shared.begin_call(), start.path_and_query()).await {
+        Ok(call) => (call, None),
+        // Boxed, so that the future of each request is small.
+        Err(rejection) => match Box::pin(fallback::admit(shared, start, rejection)).await {
+            Ok((call, failover)) => (call, Some(failover)),
+            Err(rejection) => return Ok(responses::of_rejection(&rejection).map(Source::Own)),
+        },
     };
-    let own = {
+    let (shared, start, own) = {
         let mut state = state.lock();
         state.call = Some(call);
-        state.own_link.take()
+        match &failover {
+            Some(to) => {
+                state.fail_over(&to.dependency, &to.start, Instant::now());
+                (&*to.dependency, &to.start, None)
+            }
+            None => (shared, start, state.own_link.take()),
+        }
     };
+    let is_other_host = failover.as_ref().is_some_and(|to| to.is_other_host);
+    if is_other_host {
+        // Trailers can have signatures. hyper sends only those that this header announces.
+        request.headers_mut().remove(header::TRAILER);
+    }
     let on_socket = |output| state.lock().sent_to = Some(output);
     let (mut response, link) = shared.pool.send(request, start, own, on_socket).await?;
     let status = response.status();
     check_response(status, response.headers_mut())?;
     let keep_alive = headers::keep_alive(response.headers());
-    handle_location(shared, state, start, &mut response);
+    handle_location(shared, state, start, is_other_host, &mut response);
     // A caller that names the upstream keeps its cookies under that name.
     if !start.is_absolute {
         cookies::add_receipts(response.headers_mut(), &shared.settings.upstream.cookie_owner);
@@ -169,31 +193,34 @@ fn handle_location(
     shared: &Shared,
     state: &Mutex<State>,
     start: &HeadStart,
+    is_other_host: bool,
     response: &mut Response<Incoming>,
 ) {
     let is_redirect = matches!(response.status().as_u16(), 301..=303 | 307 | 308);
-    let Some(header) = response.headers_mut().get_mut(header::LOCATION) else {
+    let all = response.headers_mut();
+    let Some(sent) = all.get(header::LOCATION).cloned() else {
         return;
     };
-    let Some(location) = Location::resolve(
-        &shared.settings.upstream,
-        header.as_bytes(),
-        start.path_and_query(),
-    ) else {
-        return;
-    };
+    let location = Location::resolve(&shared.settings.upstream, sent.as_bytes(), start.path_and_query());
     if is_redirect
-        && let Some(target) = location.upstream_target()
+        && let Some(target) = location.as_ref().and_then(Location::upstream_target)
         && let Some(call) = &mut state.lock().call
     {
         call.on_redirect(target);
     }
     // A caller that names the upstream resolves the header correctly, and comes back here.
-    if shared.settings.rewrites_redirects
-        && !start.is_absolute
-        && let Some(rewritten) = location.for_caller(is_redirect)
-    {
-        *header = rewritten;
+    if !shared.settings.rewrites_redirects || start.is_absolute {
+        return;
+    }
+    let rewritten = if is_other_host {
+        // A caller that went around the proxy would take the keys of the first upstream along.
+        all.remove(header::LOCATION);
+        location.and_then(|location| location.through_proxy())
+    } else {
+        location.and_then(|location| location.for_caller(is_redirect))
+    };
+    if let Some(rewritten) = rewritten {
+        all.insert(header::LOCATION, rewritten);
     }
 }
 

@@ -45,6 +45,8 @@ impl Socket<'_> {
         let settings = &newest.settings;
         state.screen.next_request(Door {
             origin: &settings.upstream,
+            own_headers: &settings.headers,
+            has_fallback: settings.fallback.is_some(),
             aliases: (!settings.allows_remote).then_some(&settings.allowed_hosts),
             allows_pages: settings.allows_web_pages,
         })

@@ -45,8 +45,11 @@ pub(super) enum Uploaded {
 pub(super) struct State {
     /// The settings of the current or the last request. A reload changes only later requests.
     pub(super) shared: Arc<Shared>,
-    /// The timeout of the current request's route.
+    /// The dependency that has taken the current request in place of `shared`.
+    pub(super) fallback: Option<Arc<Shared>>,
+    /// The timeouts of the current request's route.
     pub(super) timeout: Duration,
+    stream_timeout: Option<Duration>,
     pub(super) phase: Phase,
     pub(super) screen: Screen,
     pub(super) splice: Splice,
@@ -101,7 +104,9 @@ impl State {
     pub(super) fn new(shared: Arc<Shared>, now: Instant) -> Self {
         Self {
             timeout: shared.settings.timeout,
+            stream_timeout: None,
             shared,
+            fallback: None,
             phase: Phase::Idle,
             screen: Screen::default(),
             splice: Splice::default(),
@@ -135,12 +140,21 @@ impl State {
     pub(super) fn begin(&mut self, verdict: Result<HeadStart, Problem>, now: Instant) {
         self.report_answered();
         if let Ok(start) = &verdict {
-            self.timeout = self.shared.route(start).timeout;
+            let route = self.shared.route(start);
+            (self.timeout, self.stream_timeout) = (route.timeout, route.stream_timeout);
             self.has_login |= start.has_login;
         }
         (self.phase, self.verdict, self.uploaded) = (Phase::Waiting, Some(verdict), Uploaded::All);
         (self.moved_at, self.head_began, self.received_at) = (now, None, None);
-        self.closed_at = None;
+        (self.closed_at, self.fallback) = (None, None);
+    }
+
+    /// A fallback takes the request. Its time begins now, whatever the rejections have taken.
+    pub(super) fn fail_over(&mut self, to: &Arc<Shared>, start: &HeadStart, now: Instant) {
+        let route = to.route(start);
+        (self.timeout, self.stream_timeout) = (route.timeout, route.stream_timeout);
+        (self.moved_at, self.received_at) = (now, self.received_at.map(|_| now));
+        self.fallback = Some(to.clone());
     }
 
     /// Reports the call whose response is complete. The caller need not wait for that, so hyper
@@ -181,7 +195,9 @@ impl State {
                     self.gone_at(),
                     unattended_ends_at,
                 ];
-                others.into_iter().flatten().fold(idle_at, Instant::min)
+                let stalled = self.silent_since().zip(self.stream_timeout);
+                let cut_at = stalled.map_or(idle_at, |(since, limit)| since + limit);
+                others.into_iter().flatten().fold(cut_at, Instant::min)
             }
         }
     }
@@ -229,9 +245,10 @@ impl State {
             }
             Phase::Responding => {
                 if self.silent_since().is_some() && self.closed_at.is_none() {
+                    let limit = self.stream_timeout.unwrap_or(idle);
                     self.fail(
                         &Kind::UpstreamTimeout
-                            .because(format!("the upstream's response has paused for {idle:?}")),
+                            .because(format!("the upstream's response has paused for {limit:?}")),
                     );
                 }
                 false

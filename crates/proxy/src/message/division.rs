@@ -4,23 +4,26 @@
 //! hyper gets only what concerns the connection and the body. All other bytes go around it, and so
 //! keep their order and their case. That also saves hyper most of its work for a request.
 
+use http::{HeaderName, HeaderValue};
 use httparse::Header;
 
+use crate::limits::MAX_HEADERS;
 use crate::message::chunks::Body;
 use crate::message::cookies;
-use crate::message::head::{Head, starts_with};
+use crate::message::head::{Head, judge, starts_with};
 use crate::message::headers::{is_private, items};
 use crate::message::origin::Origin;
 use crate::problem::Problem;
 
 /// The start of the head for the upstream: the first line, and most headers. hyper adds the rest.
-#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct HeadStart {
     pub(crate) bytes: Vec<u8>,
     /// Whether the caller has named the upstream in an absolute URL, as for an HTTP proxy.
     pub(crate) is_absolute: bool,
     /// Whether its credentials log the whole connection in, as those of NTLM do.
     pub(crate) has_login: bool,
+    /// The head as the caller has sent it, if the request can go to a fallback.
+    pub(super) original: Option<Box<[u8]>>,
 }
 
 impl HeadStart {
@@ -37,6 +40,26 @@ impl HeadStart {
             .next()
             .unwrap_or_default()
     }
+
+    /// The same request for another upstream, with only the caller's headers that `passes` accepts.
+    /// It begins with the original, so it has nothing that was added for the first upstream.
+    pub(crate) fn for_fallback(
+        &self,
+        origin: &Origin,
+        own_headers: &[(HeaderName, HeaderValue)],
+        passes: impl Fn(&str) -> bool,
+    ) -> Option<Self> {
+        let (original, mut parsed) = (self.original.as_ref()?, [httparse::EMPTY_HEADER; MAX_HEADERS]);
+        let head = judge(original, &mut parsed).ok()?;
+        let mut kept = head.headers.to_vec();
+        // `divide` reads the private headers, and then removes them.
+        kept.retain(|header| is_private(header.name) || passes(header.name));
+        let head = Head {
+            headers: &kept,
+            ..head
+        };
+        divide(&head, original.len(), origin, own_headers, &mut Vec::new()).ok()
+    }
 }
 
 /// What follows the method in the first line that hyper reads, and in the one that it writes.
@@ -47,6 +70,7 @@ pub(crate) fn divide(
     head: &Head<'_>,
     length: usize,
     origin: &Origin,
+    own_headers: &[(HeaderName, HeaderValue)],
     for_hyper: &mut Vec<u8>,
 ) -> Result<HeadStart, Problem> {
     let target = origin.resolve(head.target)?;
@@ -82,12 +106,15 @@ pub(crate) fn divide(
     } else if !head.is_http_11 && is_named("keep-alive") {
         for_hyper.extend(b"Connection: keep-alive\r\n");
     }
+    let is_replaced =
+        |name: &str| (own_headers.iter()).any(|(own, _)| own.as_str().eq_ignore_ascii_case(name));
+    let is_dropped = |name: &str| is_named(name) || is_replaced(name);
     let all_cookies = head
         .headers
         .iter()
         .filter(|header| header.name.eq_ignore_ascii_case("cookie"));
     let all_cookies = all_cookies.map(|header| header.value);
-    let has_receipts = !is_named("cookie") && all_cookies.clone().any(cookies::has_receipt);
+    let has_receipts = !is_dropped("cookie") && all_cookies.clone().any(cookies::has_receipt);
     let (mut wants_trailers, mut has_login) = (false, false);
     for Header { name, value } in head.headers {
         let is = |known: &str| name.eq_ignore_ascii_case(known);
@@ -96,7 +123,7 @@ pub(crate) fn divide(
             is("authorization") && (starts_with(value, b"ntlm ") || starts_with(value, b"negotiate "));
         let to = if is("transfer-encoding") || (is("content-length") && head.body != Body::Ended) {
             &mut *for_hyper
-        } else if is("host") || is_private(name) || is_named(name) || (has_receipts && is("cookie")) {
+        } else if is("host") || is_private(name) || is_dropped(name) || (has_receipts && is("cookie")) {
             continue;
         } else if is("expect") || is("trailer") {
             &mut *for_hyper
@@ -108,6 +135,9 @@ pub(crate) fn divide(
     if has_receipts && let allowed @ [_, ..] = &cookies::for_upstream(all_cookies, &origin.cookie_owner)[..] {
         append(&mut start, [b"Cookie: ", allowed, b"\r\n"]);
     }
+    for (name, value) in own_headers {
+        append(&mut start, [name.as_ref(), b": ", value.as_bytes(), b"\r\n"]);
+    }
     if wants_trailers {
         start.extend(b"TE: trailers\r\n");
     }
@@ -116,6 +146,7 @@ pub(crate) fn divide(
         bytes: start,
         is_absolute: target.host.is_some(),
         has_login,
+        original: None,
     })
 }
 

@@ -6,6 +6,7 @@
 
 use std::fmt;
 
+use miniz_oxide::DataFormat;
 use miniz_oxide::inflate::core::{DecompressorOxide, decompress, inflate_flags};
 use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
@@ -46,12 +47,20 @@ pub(crate) fn find(start: &[u8]) -> Vec<String> {
     codes
 }
 
-/// `None`: the bytes are not compressed. No JSON begins like these formats.
+/// The compressed data of gzip or zlib, and its format. No JSON begins like these formats.
+pub(super) fn compressed(bytes: &[u8]) -> Option<(&[u8], DataFormat)> {
+    match bytes {
+        [0x1f, 0x8b, ..] => Some((after_gzip_header(bytes)?, DataFormat::Raw)),
+        [0x78, ..] => Some((bytes, DataFormat::Zlib)),
+        _ => None,
+    }
+}
+
+/// `None`: the bytes are not compressed.
 fn inflate(bytes: &[u8]) -> Option<Vec<u8>> {
-    let (data, format) = match bytes {
-        [0x1f, 0x8b, ..] => (after_gzip_header(bytes)?, 0),
-        [0x78, ..] => (bytes, inflate_flags::TINFL_FLAG_PARSE_ZLIB_HEADER),
-        _ => return None,
+    let (data, format) = match compressed(bytes)? {
+        (data, DataFormat::Raw) => (data, 0),
+        (data, _) => (data, inflate_flags::TINFL_FLAG_PARSE_ZLIB_HEADER),
     };
     let flags = format
         | inflate_flags::TINFL_FLAG_HAS_MORE_INPUT

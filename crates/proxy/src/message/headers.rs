@@ -2,14 +2,26 @@
 
 use std::time::Duration;
 
+use brama_client::CircuitName;
 use http::header::{self, HeaderMap, HeaderName};
 
 /// Only a rejection has this header.
 pub(crate) const REJECTED: HeaderName = HeaderName::from_static("brama-rejected");
 /// The circuit of a rejection.
 pub(crate) const CIRCUIT: HeaderName = HeaderName::from_static("brama-circuit");
+/// Why a rejection with the cause `shedding` has happened.
+pub(crate) const SHEDDING_CAUSE: HeaderName = HeaderName::from_static("brama-shedding-cause");
+/// The dependency that has got a request, if there was a choice.
+pub(crate) const UPSTREAM: HeaderName = HeaderName::from_static("brama-upstream");
 /// Only the proxy's other errors have this header.
 pub(crate) const ERROR: HeaderName = HeaderName::from_static("brama-error");
+
+/// Adds a header with the name of a circuit or a dependency.
+pub(crate) fn insert_name(headers: &mut HeaderMap, header: HeaderName, name: &CircuitName) {
+    if let Ok(name) = name.to_string().escape_default().to_string().try_into() {
+        headers.insert(header, name);
+    }
+}
 
 /// The items of a list with commas.
 pub(crate) fn items(value: &[u8]) -> impl Iterator<Item = &[u8]> {
@@ -52,7 +64,7 @@ pub(crate) fn remove_private(headers: &mut HeaderMap) {
 
 /// Whether this header never passes the proxy.
 pub(crate) fn is_private(name: &str) -> bool {
-    const NAMES: [&str; 11] = [
+    const NAMES: [&str; 13] = [
         "connection",
         "keep-alive",
         "proxy-authenticate",
@@ -63,6 +75,8 @@ pub(crate) fn is_private(name: &str) -> bool {
         "upgrade",
         "brama-rejected",
         "brama-circuit",
+        "brama-shedding-cause",
+        "brama-upstream",
         "brama-error",
     ];
     NAMES.iter().any(|private| private.eq_ignore_ascii_case(name))

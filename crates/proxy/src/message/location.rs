@@ -65,6 +65,11 @@ impl<'a> Location<'a> {
         HeaderValue::from_bytes(&[start.as_bytes(), self.tail].concat()).ok()
     }
 
+    /// The header as a path at the proxy, or `None` if no such path leads to the resource.
+    pub(crate) fn through_proxy(&self) -> Option<HeaderValue> {
+        HeaderValue::from_bytes(&[self.path_at_proxy()?.as_bytes(), self.tail].concat()).ok()
+    }
+
     fn path_at_proxy(&self) -> Option<&str> {
         let path = self.url.path().strip_prefix(&self.upstream.base);
         match path.filter(|_| self.is_at_upstream)? {

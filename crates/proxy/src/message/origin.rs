@@ -88,6 +88,12 @@ impl Origin {
         self.url.host().unwrap_or_default().trim_matches(['[', ']'])
     }
 
+    /// Whether both have the same scheme, host and port. Another port can be another service.
+    pub(crate) fn is_same_host(&self, other: &Self) -> bool {
+        (self.is_tls, self.port) == (other.is_tls, other.port)
+            && self.host().eq_ignore_ascii_case(other.host())
+    }
+
     /// Finds the target for the upstream. It decodes and normalizes nothing.
     pub(crate) fn resolve<'a>(&'a self, target: &'a [u8]) -> Result<Target<'a>, Problem> {
         let (path, host) = match target {

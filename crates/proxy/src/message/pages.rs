@@ -6,6 +6,8 @@
 
 use std::net::IpAddr;
 
+use http::{HeaderName, HeaderValue};
+
 use crate::message::head::Head;
 use crate::message::origin::Origin;
 use crate::problem::{Kind, Problem};
@@ -14,6 +16,9 @@ use crate::problem::{Kind, Problem};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Door<'a> {
     pub(crate) origin: &'a Origin,
+    /// They replace the caller's headers of the same names.
+    pub(crate) own_headers: &'a [(HeaderName, HeaderValue)],
+    pub(crate) has_fallback: bool,
     /// The names of the proxy besides loopback and the upstream's name. `None`: it has any.
     pub(crate) aliases: Option<&'a [String]>,
     pub(crate) allows_pages: bool,

@@ -13,26 +13,33 @@ const WITHOUT_END_SECS: u64 = 5;
 /// Programs sleep for the advice, and the early end of a long mode could not wake them.
 const MAX_ADVICE_SECS: u64 = 60;
 
+/// Why a request was not sent.
+pub(crate) struct Rejection {
+    pub(crate) circuit: CircuitName,
+    pub(crate) cause: &'static str,
+    pub(crate) shedding_cause: Option<&'static str>,
+    pub(crate) why: String,
+    pub(crate) retry_after_secs: Option<u64>,
+    /// False if the upstream would have served the request, and only this caller has to wait.
+    pub(crate) allows_fallback: bool,
+}
+
 /// Says that nothing was sent. Two of its headers keep the SDKs of OpenAI, Anthropic and Stripe
 /// from sleeping for `Retry-After`.
-pub(crate) fn rejection(
-    circuit: &CircuitName,
-    code: &'static str,
-    why: &str,
-    retry_after_secs: Option<u64>,
-) -> Response<Bytes> {
+pub(crate) fn of_rejection(rejection: &Rejection) -> Response<Bytes> {
+    let (circuit, code) = (&rejection.circuit, rejection.cause);
     // SDKs show only the message, and a response to HEAD has only headers.
-    let message = format!("{circuit}: {why}");
-    let mut response = json_error(StatusCode::SERVICE_UNAVAILABLE, "brama_rejected", code, &message);
-    let seconds = retry_after_secs
-        .unwrap_or(WITHOUT_END_SECS)
-        .clamp(1, MAX_ADVICE_SECS);
+    let message = format!("{circuit}: {}", rejection.why);
+    let status = StatusCode::SERVICE_UNAVAILABLE;
+    let mut response = json_error(status, "brama_rejected", code, rejection.shedding_cause, &message);
+    let seconds = (rejection.retry_after_secs.unwrap_or(WITHOUT_END_SECS)).clamp(1, MAX_ADVICE_SECS);
     let all = response.headers_mut();
-    if let Ok(name) = circuit.to_string().escape_default().to_string().try_into() {
-        all.insert(headers::CIRCUIT, name);
-    }
+    headers::insert_name(all, headers::CIRCUIT, circuit);
     all.insert(RETRY_AFTER, seconds.into());
     all.insert(headers::REJECTED, HeaderValue::from_static(code));
+    if let Some(cause) = rejection.shedding_cause {
+        all.insert(headers::SHEDDING_CAUSE, HeaderValue::from_static(cause));
+    }
     for name in ["x-should-retry", "stripe-should-retry"] {
         all.insert(name, HeaderValue::from_static("false"));
     }
@@ -41,7 +48,7 @@ pub(crate) fn rejection(
 
 pub(crate) fn of_problem(problem: &Problem) -> Response<Bytes> {
     let (status, code) = problem.kind.status_and_code();
-    let mut response = json_error(status, "brama_proxy_error", code, &problem.sentence);
+    let mut response = json_error(status, "brama_proxy_error", code, None, &problem.sentence);
     response
         .headers_mut()
         .insert(headers::ERROR, HeaderValue::from_static(code));
@@ -61,9 +68,17 @@ pub(crate) fn encoded(problem: &Problem) -> Vec<u8> {
     .concat()
 }
 
-fn json_error(status: StatusCode, kind: &str, code: &str, message: &str) -> Response<Bytes> {
+fn json_error(
+    status: StatusCode,
+    kind: &str,
+    code: &str,
+    shedding_cause: Option<&str>,
+    message: &str,
+) -> Response<Bytes> {
+    let more = shedding_cause.map_or_default(|cause| format!(",\"shedding_cause\":\"{cause}\""));
     let message = serde_json::Value::from(message);
-    let body = format!("{{\"error\":{{\"type\":\"{kind}\",\"code\":\"{code}\",\"message\":{message}}}}}\n");
+    let body =
+        format!("{{\"error\":{{\"type\":\"{kind}\",\"code\":\"{code}\"{more},\"message\":{message}}}}}\n");
     let mut response = Response::new(body.into());
     *response.status_mut() = status;
     response

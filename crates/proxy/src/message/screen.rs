@@ -111,8 +111,12 @@ impl Screen {
         };
         let mut room = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let head = head::judge(&self.input[..length], &mut room)?;
-        let start = divide(&head, length, door.origin, &mut self.head)?;
+        let mut start = divide(&head, length, door.origin, door.own_headers, &mut self.head)?;
         door.check(&head, start.is_absolute)?;
+        // A caller that names the host has signed the request for it, or keeps its cookies for it.
+        if door.has_fallback && !start.is_absolute {
+            start.original = Some(self.input[..length].into());
+        }
         (self.searched, self.body) = (0, head.body);
         self.input.advance(length);
         Ok(Some(start))

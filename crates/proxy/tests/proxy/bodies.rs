@@ -165,7 +165,7 @@ async fn a_cut_response_is_a_failure_and_is_cut_for_the_caller_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_error_event_in_a_whole_stream_is_a_success() {
+async fn an_error_in_the_json_of_a_good_response_is_a_success() {
     let test = Test::start().await;
     let (mut caller, mut upstream) = test.begin(GET).await;
     upstream

@@ -101,6 +101,11 @@ async fn a_node_gets_the_facts_that_a_client_would_report_and_no_secret() {
         ),
         ("401 Who", b"{\"error\":{\"code\":\"invalid_api_key\"}}", None),
         ("200 OK", b"{\"code\":\"ThrottlingException\"}", None),
+        (
+            "200 OK\nContent-Type: text/event-stream",
+            b"data: {\"error\":{\"code\":\"secret\",\"type\":\"rate_limit_error\"}}\n\n",
+            Some("throttled rate_limit_error"),
+        ),
     ] {
         answer(&test, head, body).await;
         test.client.flush().await.unwrap();
@@ -306,9 +311,10 @@ async fn a_long_stream_is_not_slow_and_does_not_keep_a_circuit_half_open() {
         header(&test.call(GET).await.message().await, "brama-rejected"),
         Some("half_open")
     );
-    pass(Duration::from_secs(2)).await;
+    pass(Duration::from_secs(4)).await;
     upstream.send("1\nb\n").await;
-    test.await_outcomes([1, 1, 0]).await;
+    probe.until("\nb\n").await;
+    test.client.flush().await.unwrap();
     assert_eq!(circuit.known_state(), Some(StateName::Closed));
     let (mut caller, mut upstream) = test.begin(GET).await;
     upstream.send(OK).await;

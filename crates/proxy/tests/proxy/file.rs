@@ -14,7 +14,7 @@ timeout = "9s"
 upstream_ca = "ca.crt"
 "#;
 
-/// The folder also has `ca.crt`, `own.pem` with a certificate and its key, and `other.key`.
+/// The folder also has `ca.crt`, `other.key`, `api.key`, and `own.pem` with a certificate and key.
 fn read(bytes: impl AsRef<[u8]>) -> Result<Config, String> {
     let folder = tempfile::tempdir().unwrap();
     let [own, other] = [(); 2].map(|()| brama_tls::issue::ca(2).unwrap());
@@ -23,6 +23,7 @@ fn read(bytes: impl AsRef<[u8]>) -> Result<Config, String> {
         ("ca.crt", own.certificate.as_bytes()),
         ("own.pem", format!("{}{}", own.certificate, own.key).as_bytes()),
         ("other.key", other.key.as_bytes()),
+        ("api.key", b"secret\n"),
     ] {
         std::fs::write(folder.path().join(name), content).unwrap();
     }
@@ -93,6 +94,41 @@ fn a_file_has_the_options_of_the_flags_for_each_dependency() {
 }
 
 #[test]
+fn a_dependency_has_a_fallback_own_headers_and_a_stream_timeout() {
+    let config = read(format!(
+        r#"{BANK}
+        stream_timeout = "5s"
+        fallback = "backup"
+        fallback_headers = ["X-Version"]
+        fallback_query = true
+        route = [{{ prefix = "/a", name = "a", stream_timeout = "1m" }}, {{ prefix = "/b", name = "b" }}]
+        [[dependency]]
+        name = "backup"
+        scope = "shop"
+        listen = "127.0.0.1:0"
+        upstream = "http://backup.example"
+        timeout = "2s"
+        headers.Authorization = {{ file = "api.key", prefix = "Bearer " }}
+        headers.X-Path = {{ env = "PATH" }}"#
+    ))
+    .unwrap();
+    let (bank, backup) = (&config.dependencies[0], &config.dependencies[1]);
+    let limits = [
+        bank.stream_timeout,
+        bank.routes[0].stream_timeout,
+        bank.routes[1].stream_timeout,
+    ];
+    assert_eq!(limits.map(|limit| limit.unwrap().as_secs()), [5, 60, 5]);
+    let fallback = bank.fallback.as_ref().unwrap();
+    assert!(fallback.dependency == backup.circuit && fallback.allows_query);
+    assert_eq!(fallback.allowed_headers, ["x-version"]);
+    let headers = http::HeaderMap::from_iter(backup.headers.clone());
+    assert_eq!(headers["authorization"], "Bearer secret");
+    assert_eq!(headers["x-path"], std::env::var("PATH").unwrap().trim());
+    assert!(!format!("{config:?}").contains("secret"));
+}
+
+#[test]
 fn a_file_of_windows_is_read_alike() {
     let text = format!("\u{feff}{}", BANK.replace('\n', "\r\n"));
     let bytes: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -107,6 +143,11 @@ fn an_error_names_its_line() {
     let changed = |old, new| BANK.replace(old, new);
     let added = |lines: &str| format!("{BANK}{lines}");
     let route = |prefix: &str| format!("[[dependency.route]]\nname = 'a'\nprefix = '{prefix}'\n");
+    let falls_back = |from: &str, to: &str| {
+        BANK.replace("8401", "0")
+            .replace("\"bank\"", &format!("'{from}'"))
+            + &format!("fallback = '{to}'\n")
+    };
     for (file, line, part) in [
         (String::new(), 1, "at least one"),
         (changed("[[dependency]]", "\n[dependency]"), 2, "double brackets"),
@@ -134,6 +175,53 @@ fn an_error_names_its_line() {
         (added("timeout = '1s'"), 7, "duplicate key"),
         (added("max_calls = 0"), 7, "nonzero"),
         (added("scope = ''"), 7, "scope"),
+        (added("stream_timeout = '0s'"), 7, "from 1 ms"),
+        (
+            added("fallback = 'none'"),
+            7,
+            "none is not the name of a dependency",
+        ),
+        (added("fallback = 'bank'"), 7, "a cycle: bank -> bank"),
+        (
+            falls_back("a", "b") + &falls_back("b", "c") + &falls_back("c", "b"),
+            14,
+            "a cycle: b -> c -> b",
+        ),
+        (added("fallback_query = true"), 2, "need fallback"),
+        (added("fallback_headers = ['*']"), 7, "wildcard"),
+        (added("fallback_headers = ['A: secret']"), 7, "without a value"),
+        (added("headers = 'A: secret'"), 7, "must be a table"),
+        (
+            added("[dependency.headers]\nA = 'secret'"),
+            7,
+            "the header a: its value must be like",
+        ),
+        (
+            added("headers.A = { file = 'api.key', secret = 1 }"),
+            7,
+            "must be like",
+        ),
+        (added("headers.'A: secret' = 1"), 7, "not the name of a header"),
+        (
+            added("headers.A = { env = 'a secret' }"),
+            7,
+            "its variable is not set",
+        ),
+        (
+            added("headers.A = { file = 'secret' }"),
+            7,
+            "cannot read its file",
+        ),
+        (
+            added("headers.A = { file = 'other.key', prefix = 'secret' }"),
+            7,
+            "one line",
+        ),
+        (
+            added("headers.Content-Length = { file = 'api.key' }"),
+            7,
+            "itself",
+        ),
         (
             added("allow_host = ['a',\n'b:80']"),
             8,

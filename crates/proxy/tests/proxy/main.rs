@@ -7,11 +7,13 @@
 mod bodies;
 mod circuit;
 mod connections;
+mod fallback;
 mod file;
 mod forwarding;
 mod network;
 mod refusals;
 mod reload;
 mod silence;
+mod streams;
 mod support;
 mod timeouts;

@@ -36,6 +36,7 @@ async fn a_hanging_route_has_its_own_timeout_and_opens_only_its_own_circuit() {
         prefix: prefix.to_owned(),
         circuit: CircuitName::new(None, name).unwrap(),
         timeout: Duration::from_secs(seconds),
+        stream_timeout: None,
     };
     let test = Test::with(standalone(), |settings| {
         settings.upstream = format!("{}v1", settings.upstream).parse().unwrap();

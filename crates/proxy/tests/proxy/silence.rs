@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use brama_client::Policy;
 
-use crate::support::{CHUNKED, GET, IDLE, Peer, TIMEOUT, Test, header, pass};
+use crate::support::{CHUNKED, EVENTS, GET, IDLE, Peer, TIMEOUT, Test, header, pass};
 use crate::timeouts::wait;
 
 const SECOND: Duration = Duration::from_secs(1);
-const EVENTS: &str = "HTTP/1.1 200 OK\nContent-Type: text/event-stream\nTransfer-Encoding: chunked\n\n";
 const WITH_LENGTH: &str = "HTTP/1.1 200 OK\nContent-Length: 9\n\n";
 const EVENT: &str = "1\nx\n";
 

@@ -19,6 +19,8 @@ pub(crate) const IDLE: Duration = Duration::from_secs(600);
 pub(crate) const GET: &str = "GET / HTTP/1.1\nHost: localhost\n\n";
 pub(crate) const OK: &str = "HTTP/1.1 200 OK\nContent-Length: 2\n\nok";
 pub(crate) const CHUNKED: &str = "HTTP/1.1 200 OK\nTransfer-Encoding: chunked\n\n";
+pub(crate) const EVENTS: &str =
+    "HTTP/1.1 200 OK\nContent-Type: text/event-stream\nTransfer-Encoding: chunked\n\n";
 
 pub(crate) struct Test {
     pub(crate) address: SocketAddr,
