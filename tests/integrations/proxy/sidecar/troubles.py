@@ -45,8 +45,7 @@ def check(stage: Stage) -> None:
     other = stage.file_proxy("other", ADMIN + dependency("quota", healthy.url))
 
     def is_limited(port: int) -> bool:
-        """Programs know a limit by this text, also that of a quota."""
-        return any("overloaded" in send(port, "/")[1] for _ in range(2))
+        return any(send(port, "/")[0].getheader("Brama-Shedding-Cause") == "quota" for _ in range(2))
 
     until(lambda: is_limited(proxy.ports[1]))
     until(lambda: all([is_limited(proxy.ports[1]), is_limited(other.ports[0])]))
