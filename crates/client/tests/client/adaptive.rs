@@ -2,7 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use brama_client::{CallError, Circuit, CircuitStatus, Condition, Failure, Policy, SheddingCause};
+use brama_client::{
+    CallError, Circuit, CircuitStatus, Condition, Failure, Policy, SheddingCause, SheddingRejectionCause,
+};
 
 use crate::support::{Cluster, within};
 
@@ -121,7 +123,8 @@ async fn exceed_a_quota(circuits: &[Circuit]) -> CircuitStatus {
             }
             Ok(permit) => permit.failed(Failure::new("too many requests").class("429")),
             Err(error @ CallError::Rejected { .. }) => {
-                obeys[client] |= error.to_string().ends_with(SheddingCause::Overload.reason());
+                obeys[client] |= error.shedding_cause() == Some(SheddingRejectionCause::Quota)
+                    && error.to_string().ends_with(SheddingCause::Throttling.reason());
             }
             Err(error) => panic!("{error}"),
         }

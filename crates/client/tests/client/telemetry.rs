@@ -143,7 +143,12 @@ async fn a_stream_marks_the_span_of_its_admission_and_a_stop_names_the_outage() 
     let cluster = Cluster::start().await;
     let settings = cluster.settings(0).opentelemetry(&SdkMeterProvider::default());
     let circuit = settings.connect_lazy().unwrap().circuit("model");
-    circuit.register(Policy::new().adaptive(true)).await.unwrap();
+    // Without a number of attempts, only a stop can reject the calls.
+    let policy = Policy::new().adaptive(true).max_attempts(u32::MAX);
+    circuit.register(policy).await.unwrap();
+    for _ in 0..300 {
+        circuit.try_acquire().await.unwrap().success();
+    }
     let span = traced(circuit.try_acquire(), |permit| {
         let mut permit = permit.unwrap();
         permit.item();
@@ -154,7 +159,7 @@ async fn a_stream_marks_the_span_of_its_admission_and_a_stop_names_the_outage() 
     let fail = async || circuit.call(async { Err::<(), _>("refused") }).await;
     within("the rejection of a stop", async {
         while !shown(&traced(fail(), drop).await.attributes).contains("rejection.cause=outage") {
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
     })
     .await;
