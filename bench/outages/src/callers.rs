@@ -110,7 +110,7 @@ fn call(took: f64, patience: f64) -> Answer {
         Ending::Cancelled
     };
     let took = took.min(patience);
-    Answer { ending, took }
+    Answer::new(ending, took)
 }
 
 /// The calls of a request that arrives at `at`, each with its start. `long`: the median time of a
@@ -129,7 +129,7 @@ fn calls_of_request(cause: Cause, at: f64, long: f64, dice: &mut SmallRng) -> Ve
         }
         Cause::ClientErrors if EVENT.contains(&at) && dice.random_bool((long / 6.0).min(1.0)) => {
             let ending = Ending::Raised([400, 401, 403, 404, 409, 422][dice.random_range(0..6)]);
-            vec![(at, Answer { ending, took: quick })]
+            vec![(at, Answer::new(ending, quick))]
         }
         Cause::Hedging if dice.random_bool(0.1) => {
             let delay = long / 8.0;

@@ -25,6 +25,8 @@ use crate::simulation::Request;
 
 /// The longest call that succeeds without a queue, as a multiple of the mean.
 const LONGEST_CALL: f64 = 1.5;
+/// The longest stream, as a multiple of the median.
+const LONGEST_STREAM: f64 = 13.0;
 
 /// What goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -126,6 +128,17 @@ struct QuickPath {
     timeout: f64,
 }
 
+/// The streams of a case. The time of a call is then that of its first item.
+#[derive(Clone, Copy, Debug)]
+struct Streaming {
+    /// The median time from the first item to the end.
+    length: f64,
+    /// Whether a fault breaks a stream halfway, instead of refusing it.
+    breaks: bool,
+    /// See [`Setup::old_clients`](crate::fleet::Setup::old_clients).
+    old_clients: usize,
+}
+
 /// When the requests arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Spacing {
@@ -181,6 +194,7 @@ pub struct Case {
     latency: f64,
     timeout: f64,
     quick_path: Option<QuickPath>,
+    streaming: Option<Streaming>,
     /// Whether the clients see the timeouts. Otherwise they guess them.
     states_timeouts: bool,
     /// The timeout that they see, as a multiple of the library's timeout, at which calls fail.

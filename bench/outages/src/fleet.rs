@@ -68,6 +68,8 @@ pub struct Setup {
     pub restarts_in_incidents: bool,
     /// The service of each process. Further processes state none.
     pub services: Vec<String>,
+    /// So many of the first processes report a stream only at its end, like clients of 0.14.
+    pub old_clients: usize,
 }
 
 /// A time in which no node answers.
@@ -94,6 +96,7 @@ impl Setup {
             nonsense: None,
             restarts_in_incidents: false,
             services: Vec::new(),
+            old_clients: 0,
         }
     }
 }
@@ -198,6 +201,7 @@ impl Fleet {
         for (index, life) in setup.lives.iter().enumerate() {
             let mut process = Process::new(index, life.end, clock);
             process.is_share_only = setup.is_share_only;
+            process.sees_items = index >= setup.old_clients;
             process.nonsense = setup.nonsense.filter(|_| index == 0);
             process.service = setup.services.get(index).cloned();
             fleet.log.journal.add_session(process.session(), index);
@@ -291,6 +295,10 @@ impl Guard for Fleet {
 
     fn ask(&mut self, request: Request, clock: &mut Clock<Self>) {
         self.processes[request.replica].ask(request, clock);
+    }
+
+    fn item(&mut self, replica: usize, call: Self::Ticket, clock: &mut Clock<Self>) -> Self::Ticket {
+        self.processes[replica].item(call, clock)
     }
 
     fn end(&mut self, replica: usize, call: Self::Ticket, ending: Ending, clock: &mut Clock<Self>) {

@@ -63,11 +63,13 @@ impl Arguments {
             load,
             basic,
             stalls,
+            streams,
         } = self.limits;
         let stalls = if stalls { " --stalls" } else { "" };
+        let streams = if streams { " --streams" } else { "" };
         let (policy, basic) = (name(&self.policy), if basic { " --basic" } else { "" });
         format!(
-            "scripts/bench cases --policy {policy} --clients {clients} --load {load}{basic}{stalls} --cases 1 --seed {seed}"
+            "scripts/bench cases --policy {policy} --clients {clients} --load {load}{basic}{stalls}{streams} --cases 1 --seed {seed}"
         )
     }
 }

@@ -16,4 +16,5 @@ pub mod score;
 pub mod servers;
 pub mod services;
 pub mod simulation;
+pub mod streams;
 pub mod world;

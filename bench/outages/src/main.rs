@@ -1,10 +1,11 @@
-//! The program of `scripts/bench outages`, `cases`, `ordinary` and `services`.
+//! The program of `scripts/bench outages`, `cases`, `ordinary`, `services` and `streams`.
 
 mod judge;
 mod ordinary_table;
 mod output;
 mod real;
 mod services_table;
+mod streams_table;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -66,6 +67,7 @@ enum Command {
     Cases(judge::Arguments),
     Ordinary(ordinary_table::Arguments),
     Services(services_table::Arguments),
+    Streams(streams_table::Arguments),
 }
 
 /// A policy of Brama.
@@ -106,6 +108,7 @@ fn run() -> anyhow::Result<()> {
         Some(Command::Cases(arguments)) => judge::run(arguments)?,
         Some(Command::Ordinary(arguments)) => ordinary_table::run(arguments),
         Some(Command::Services(arguments)) => services_table::run(arguments)?,
+        Some(Command::Streams(arguments)) => streams_table::run(arguments),
         None => compare(arguments)?,
     }
     Ok(())

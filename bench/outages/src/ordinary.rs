@@ -358,7 +358,7 @@ impl Load for Run<'_> {
             Ok(_) => (Ending::TimedOut, call.timeout),
             Err(ending) => (ending, QUICK),
         };
-        Answer { ending, took }
+        Answer::new(ending, took)
     }
 
     fn end(&mut self, request: Request, ending: Ending, _: f64) -> Option<Request> {

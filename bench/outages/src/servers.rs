@@ -315,7 +315,7 @@ impl Load for Run<'_> {
             self.good += f64::from(!ending.is_failure() && request.replica < s.replicas);
             self.wasted += f64::from(ending.is_failure());
         }
-        Answer { ending, took }
+        Answer::new(ending, took)
     }
 
     fn end(&mut self, request: Request, ending: Ending, now: f64) -> Option<Request> {

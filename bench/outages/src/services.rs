@@ -309,7 +309,7 @@ impl Load for Run<'_> {
             _ if wait >= 1.0 => (Ending::Throttled, QUICK),
             _ => (Ending::Success, takes),
         };
-        Answer { ending, took }
+        Answer::new(ending, took)
     }
 
     /// A queue holds three timeouts of work.

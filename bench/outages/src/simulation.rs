@@ -10,6 +10,8 @@ use rand::{RngExt, SeedableRng};
 pub const RETRY_PAUSE: f64 = 0.01;
 /// How long a run continues after its last request, for the calls that wait for their guard.
 const OVERTIME: f64 = 0.5;
+/// The time between two items of a stream.
+const ITEM_GAP: f64 = 0.5;
 
 /// A request of a user. Each attempt is one call.
 #[derive(Clone, Copy, Debug)]
@@ -122,6 +124,28 @@ pub struct Answer {
     pub ending: Ending,
     /// How long that takes.
     pub took: f64,
+    /// For a stream: the time until its first item. Further items follow until its end.
+    pub first_item: Option<f64>,
+}
+
+impl Answer {
+    /// The answer to a call that delivers nothing before its end.
+    pub fn new(ending: Ending, took: f64) -> Self {
+        Self {
+            ending,
+            took,
+            first_item: None,
+        }
+    }
+
+    /// A stream that goes on for `length` after its first item.
+    pub fn stream(ending: Ending, first_item: f64, length: f64) -> Self {
+        Self {
+            ending,
+            took: first_item + length,
+            first_item: Some(first_item),
+        }
+    }
 }
 
 /// The requests of a fleet, and the dependency that answers them.
@@ -163,6 +187,10 @@ pub trait Guard: Sized {
 
     /// Decides about a call with [`Clock::admit`] or [`Clock::reject`], now or later.
     fn ask(&mut self, request: Request, clock: &mut Clock<Self>);
+    /// A stream has delivered an item. Returns its new ticket.
+    fn item(&mut self, _replica: usize, ticket: Self::Ticket, _clock: &mut Clock<Self>) -> Self::Ticket {
+        ticket
+    }
     /// A call has ended.
     fn end(&mut self, replica: usize, ticket: Self::Ticket, ending: Ending, clock: &mut Clock<Self>);
     /// The time of an event has come.
@@ -193,6 +221,8 @@ pub struct Clock<'a, G: Guard> {
 enum Step<G: Guard> {
     Arrive(Request),
     Retry(Request),
+    /// An item of a stream, with its ending and the time that is left until then.
+    Item(Request, G::Ticket, Ending, f64),
     End(Request, G::Ticket, Ending),
     Guard(G::Event),
     /// Ends an outer call whose inner one was rejected.
@@ -211,6 +241,13 @@ impl<G: Guard> Clock<'_, G> {
             return;
         }
         let answer = self.load.call(&request, self.now);
+        if let Some(wait) = answer.first_item {
+            self.schedule_after(
+                wait,
+                Step::Item(request, ticket, answer.ending, answer.took - wait),
+            );
+            return;
+        }
         let place = self.schedule_after(answer.took, Step::End(request, ticket, answer.ending));
         if let Shape::Part(page) = request.shape {
             match self.pages.entry(page).or_insert(Some(Vec::new())) {
@@ -339,6 +376,15 @@ pub fn run<G: Guard>(load: &mut dyn Load, seed: u64, start: impl FnOnce(&mut Clo
                 guard.ask(request, &mut clock);
             }
             Step::Retry(request) => guard.ask(request, &mut clock),
+            Step::Item(request, ticket, ending, left) => {
+                let ticket = guard.item(request.replica, ticket, &mut clock);
+                // A stream that times out is silent from its first item on.
+                if left > ITEM_GAP && ending != Ending::TimedOut {
+                    clock.schedule_after(ITEM_GAP, Step::Item(request, ticket, ending, left - ITEM_GAP));
+                } else {
+                    clock.schedule_after(left, Step::End(request, ticket, ending));
+                }
+            }
             Step::End(request, ticket, ending) => {
                 guard.end(request.replica, ticket, ending, &mut clock);
                 clock.end_outer_call(&mut guard, &request, ending);

@@ -67,7 +67,7 @@ impl World {
             false => Fault::None,
         };
         let mut busy_until = self.busy_until;
-        let answer = |ending, took| Answer { ending, took };
+        let answer = Answer::new;
         match fault {
             Fault::Requests(share) if request.key < share => {
                 return (answer(Ending::Refused, QUICK), busy_until);

@@ -125,6 +125,14 @@ impl fmt::Display for Case {
                 100.0 * share
             )?;
         }
+        if let Some(streams) = self.streaming {
+            write!(
+                f,
+                "\nstreams  {:.1} s, {} old clients",
+                streams.length, streams.old_clients
+            )?;
+            f.write_str(if streams.breaks { ", faults break them" } else { "" })?;
+        }
         write!(
             f,
             "\npolicy   {} failures, expiry {} s",

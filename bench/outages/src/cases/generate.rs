@@ -9,7 +9,7 @@ use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 
-use super::{Case, Fault, Kind, LONGEST_CALL, Process, QuickPath, Spacing};
+use super::{Case, Fault, Kind, LONGEST_CALL, Process, QuickPath, Spacing, Streaming};
 use crate::fleet::{Nonsense, Stall};
 use crate::scenario::positive;
 use crate::simulation::{Request, Shape, exponential};
@@ -51,6 +51,10 @@ pub struct Limits {
     /// first fault
     #[arg(long)]
     pub stalls: bool,
+    /// Calls are streams, unless they are nested or parts of a fan-out. In half of the cases, a
+    /// fault breaks them halfway instead of refusing them
+    #[arg(long)]
+    pub streams: bool,
 }
 
 impl Limits {
@@ -157,6 +161,7 @@ impl Case {
             leader_dies_at: (dice.feature(0.15))
                 .then(|| dice.uniform(near_fault.start - 1.0, near_fault.end + 1.0)),
             policy: policy(is_adaptive, (timeout / 2.0).max(LONGEST_CALL * latency), dice),
+            streaming: None,
             restart: None,
             stall: None,
             nonsense: (more.feature(0.1))
@@ -213,6 +218,13 @@ impl Case {
             });
             (case.leader_dies_at, case.restart) = (None, None);
             case.scored_until = case.scored_until.max(start + seconds + SCORED_AFTER);
+        }
+        if limits.streams && parts == 1 && !case.is_nested {
+            case.streaming = Some(Streaming {
+                length: variants.log_uniform(0.1, 3.0),
+                breaks: variants.chance(0.5),
+                old_clients: if variants.feature(0.2) { clients / 2 } else { 0 },
+            });
         }
         case.processes[0].loop_pause.take_if(|_| parts > 1);
         case.load = case.processes.iter().map(|process| process.rate).sum();

@@ -6,7 +6,7 @@ use std::ops::Range;
 use brama_core::status::shedding;
 
 use super::run::{Record, Run, Step};
-use super::{Case, Kind, LONGEST_CALL};
+use super::{Case, Kind, LONGEST_CALL, LONGEST_STREAM};
 use crate::fleet::{self, Journal, Setup};
 use crate::local::Local;
 use crate::simulation::Ending;
@@ -140,16 +140,19 @@ impl Case {
     /// A breaker has one round, and an adaptive circuit four. The last 5 s are for the cluster.
     ///
     /// An adaptive fleet with ten calls a second of under a second has 10 s after faults of up to
-    /// a minute.
+    /// a minute. Streams add the length of the longest one, because it can be the probe.
     pub fn recovery_bound(&self) -> f64 {
         let rounds = if self.is_adaptive() { ADAPTIVE_ROUNDS } else { 1.0 };
         let round = LONGEST_CALL * self.latency + GAP_REQUESTS / (self.load * (1.0 - self.ignored));
         let bound = self.timeout + self.pause() + rounds * round + CLUSTER_TIME;
         let is_busy = self.load * (1.0 - self.ignored) >= BUSY_LOAD && LONGEST_CALL * self.latency < 1.0;
         let is_short = self.healthy_at() - self.faults[0].time.start <= SHORT_FAULT;
+        let stream = self
+            .streaming
+            .map_or(0.0, |streams| LONGEST_STREAM * streams.length);
         match self.is_adaptive() && !self.can_seem_single() && is_busy && is_short {
-            true => bound.min(QUICK_RECOVERY),
-            false => bound,
+            true => stream + bound.min(QUICK_RECOVERY),
+            false => stream + bound,
         }
     }
 
@@ -245,6 +248,7 @@ impl<'a> Trial<'a> {
             stall: case.stall.clone(),
             nonsense: case.nonsense,
             restarts_in_incidents: true,
+            old_clients: case.streaming.map_or(0, |streams| streams.old_clients),
             services: (case.processes.iter())
                 .map(|process| format!("service-{}", process.service))
                 .collect(),

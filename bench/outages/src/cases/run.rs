@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rand::RngExt;
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 
-use super::{Case, Fault, Kind, LONGEST_CALL};
-use crate::simulation::{Answer, Ending, Load, Request, Shape};
+use super::{Case, Fault, Kind, LONGEST_CALL, LONGEST_STREAM};
+use crate::simulation::{Answer, Ending, Load, Request, Shape, log_normal};
 
 /// The time of a call that is refused or ignored.
 const QUICK: f64 = 0.003;
@@ -97,7 +98,7 @@ impl<'a> Run<'a> {
     /// What a call would get now, and the next `busy_until`.
     fn answer(&self, request: &Request, now: f64) -> (Answer, f64) {
         let (case, mut dice) = (self.case, request.dice());
-        let answer = |ending, took| Answer { ending, took };
+        let answer = Answer::new;
         let (latency, timeout) = case.path(request);
         let failure = |fault: &Fault, after: f64| match fault.kind {
             _ if fault.hangs => answer(Ending::TimedOut, timeout),
@@ -162,6 +163,31 @@ impl<'a> Run<'a> {
         (answer, busy_until)
     }
 
+    /// Turns an answer into a stream, if the case has streams.
+    fn as_stream(&self, answer: Answer, request: &Request, now: f64) -> Answer {
+        let Some(streams) = self.case.streaming else {
+            return answer;
+        };
+        // These dice are independent of those that have chosen the answer.
+        let dice = &mut SmallRng::seed_from_u64(request.dice().random());
+        let length = streams.length * log_normal(1.0, dice).min(LONGEST_STREAM);
+        let first_at = now + answer.took;
+        let is_cut = |fault: &&Fault| fault.cuts && (first_at..first_at + length).contains(&fault.time.start);
+        match (answer.ending, self.case.faults.iter().find(is_cut)) {
+            (Ending::Success, None) => Answer::stream(Ending::Success, answer.took, length),
+            (Ending::Success, Some(fault)) => {
+                Answer::stream(Ending::Refused, answer.took, fault.time.start - first_at)
+            }
+            (Ending::Chance, _) if streams.breaks => {
+                Answer::stream(Ending::Chance, answer.took, length / 2.0)
+            }
+            (Ending::Refused, _) if streams.breaks && answer.took <= QUICK => {
+                Answer::stream(Ending::Refused, self.case.path(request).0, length / 2.0)
+            }
+            _ => answer,
+        }
+    }
+
     fn count_good(&mut self, request: &Request) {
         if request.at < self.case.scored_until {
             self.good += 1;
@@ -185,12 +211,13 @@ impl Load for Run<'_> {
     }
 
     fn predict(&self, request: &Request, now: f64) -> Answer {
-        self.answer(request, now).0
+        self.as_stream(self.answer(request, now).0, request, now)
     }
 
     fn call(&mut self, request: &Request, now: f64) -> Answer {
         let answer;
         (answer, self.busy_until) = self.answer(request, now);
+        let answer = self.as_stream(answer, request, now);
         self.called_at[request.replica] = now;
         if matches!(answer.ending, Ending::Success | Ending::Ignored) && self.case.parts == 1 {
             self.count_good(request);

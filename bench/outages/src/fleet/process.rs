@@ -45,6 +45,8 @@ pub(super) struct Process {
     life: Life,
     /// Whether it neither states its load nor obeys a limit, like a caller of the plain API.
     pub(super) is_share_only: bool,
+    /// Whether it notices the items of a stream. Otherwise a stream is one long call.
+    pub(super) sees_items: bool,
     pub(super) nonsense: Option<Nonsense>,
     pub(super) service: Option<String>,
     /// It closes its client at this time, or after its last call. `None`: never.
@@ -85,6 +87,7 @@ impl Process {
             schedule: ReportSchedule::new(REPORT_INTERVAL, clock.dice.random()),
             life: Life::Running,
             is_share_only: false,
+            sees_items: true,
             nonsense: None,
             service: None,
             closes_at: lifetime.map(|lifetime| network::instant(clock) + lifetime),
@@ -170,6 +173,14 @@ impl Process {
             None => self.poll(request, Wait::new(limit, now).inside(inside), clock),
         }
         self.advance(clock);
+    }
+
+    pub(super) fn item(&mut self, mut call: Ticket, clock: &mut Clock<Fleet>) -> Ticket {
+        if self.sees_items {
+            call = self.gate.on_item(call, Stalled::default, network::instant(clock));
+            self.advance(clock);
+        }
+        call
     }
 
     pub(super) fn end(&mut self, call: Ticket, ending: Ending, clock: &mut Clock<Fleet>) {

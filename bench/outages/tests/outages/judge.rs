@@ -15,6 +15,7 @@ const LIMITS: Limits = Limits {
     load: 20.0,
     basic: false,
     stalls: false,
+    streams: false,
 };
 
 /// One breaker for all processes, without any delay.

@@ -8,6 +8,7 @@ const LIMITS: Limits = Limits {
     load: 10.0,
     basic: false,
     stalls: false,
+    streams: false,
 };
 /// Those of `scripts/bench cases`.
 const USUAL_LIMITS: Limits = Limits {
@@ -15,6 +16,7 @@ const USUAL_LIMITS: Limits = Limits {
     load: 150.0,
     basic: false,
     stalls: false,
+    streams: false,
 };
 /// Three of each kind.
 const CASES: u64 = 57;
@@ -55,6 +57,26 @@ fn the_built_in_policy_breaks_only_the_known_cases() {
 fn the_adaptive_policy_breaks_only_the_known_cases() {
     // The probe traffic has more calls than the breakers of a few clients send.
     assert_breaks_only(true, &[1, 39].map(|seed| (seed, Property::Sparing)));
+}
+
+#[test]
+fn streams_do_no_worse_than_with_a_breaker_in_each_process() {
+    let limits = Limits {
+        streams: true,
+        ..LIMITS
+    };
+    for seed in 1..=CASES / 3 {
+        let case = Case::generate(seed, &limits, true);
+        let trial = Trial::of_brama(&case);
+        // The tests of `streams` count the calls of an outage.
+        assert!(
+            trial
+                .verdict()
+                .broken()
+                .all(|property| property == Property::Sparing),
+            "{trial}"
+        );
+    }
 }
 
 #[test]

@@ -14,6 +14,7 @@ const LIMITS: Limits = Limits {
     load: 150.0,
     basic: false,
     stalls: false,
+    streams: false,
 };
 const WITH_SLOW_LIMIT: bool = true;
 

@@ -8,6 +8,7 @@ const LIMITS: Limits = Limits {
     load: 150.0,
     basic: false,
     stalls: false,
+    streams: false,
 };
 
 fn assert_holds(seed: u64, property: Property) {
