@@ -31,6 +31,7 @@
 //! Times are seconds, and rates are calls a second without the ignored ones.
 
 mod answers;
+mod breaks;
 mod check;
 mod demand;
 mod division;
@@ -162,6 +163,7 @@ impl Adaptive {
         // sized for the time after it, when only some calls can show the recovery.
         if !self.is_stopped() {
             self.traffic.count_ignored(&new, calls.is_late);
+            self.traffic.breaks.count(calls, new.time);
             if last.is_some() {
                 self.refused.count(&new, calls.wrong.failures, details, from, at);
             }

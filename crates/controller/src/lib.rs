@@ -74,9 +74,10 @@
 //! | How long is the queue? | calls that have timed out stay in it, until a drain | `queue.rs` |
 //! | Are refusals a quota? | a block, a collapse, the load from before the limit | `refusals.rs` |
 //! | What do clients want? | one client's claims, fleets too large for slots | `demand.rs` |
-//! | Is the run an outage? | no healthy caller, many clients, a deadline, suspensions | `stop.rs` |
+//! | Is the run an outage? | no healthy caller, most clients, a deadline, suspensions | `stop.rs` |
 //! | Can a success still come? | a blip, a timeout, a drain, a quota | `stop.rs` |
 //! | Do old successes hide it? | refusals against accepted calls | `refused_run.rs` |
+//! | Are broken streams chance? | their share in the last minute | `breaks.rs` |
 //! | How does the fleet return? | the cause of the stop, the capacity | `stop.rs`, `limit.rs` |
 //! | Who searches? | quiet clients, rare callers, fan-outs, a doubtful stop | `outage.rs` |
 //! | May the limit stay? | a baseline, a fall, cancelled calls | `check.rs`, `prediction.rs` |

@@ -21,6 +21,7 @@ mod controller {
     mod servers;
     mod services;
     mod special_cases;
+    mod streams;
     mod wrong_stops;
 }
 

@@ -237,6 +237,12 @@ impl Trial {
 
     /// Finds that the limit loses more successes than is tolerated, against those without a limit.
     fn loses_against(&self, baseline: Yield, fleet: &Fleet) -> Option<Objection> {
+        // The policy wants a background service to bear the loss. That is only in vain if the
+        // limit has reached the other services too, and calls still fail as before.
+        let demand = fleet.demand;
+        if demand.has_background && (demand.spares_others || !self.fails_as_before(baseline)) {
+            return None;
+        }
         let (calls, counted_share) = (&self.calls, self.cancelled.counted_share);
         let expected = self.expected_successes(baseline);
         let expected_failures = expected / baseline.share.max(MIN_BASELINE_SHARE) - expected;

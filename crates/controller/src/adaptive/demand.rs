@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use brama_core::limits::MAX_RUNNING_CALLS;
+use brama_core::status::division::YieldCause;
 use brama_core::status::shedding::RunningLimit;
 
 use super::numbers::{LONGEST_CALL_TIMEOUTS, MIN_EVIDENCE_CALLS};
@@ -48,6 +49,9 @@ const SLOT_TOLERANCE: f64 = 0.5;
 const LOWEST_SHARE_PART: f64 = 0.5;
 /// The limit of a side that yields is sized for a demand of at least this multiple of its rate.
 const RETURNING_DEMAND: f64 = 1.1;
+/// A side of a division gets all its calls from this share on. The share of a side with headroom is
+/// only a little higher.
+const UNLIMITED_SHARE_PPM: u32 = 850_000;
 /// The steps of a bisection. They leave an error of a thousandth if its bounds differ by a factor
 /// of 100.
 const BISECTION_STEPS: usize = 12;
@@ -104,6 +108,10 @@ pub(super) struct Demand {
     min_token_rate: f64,
     /// Whether some of the clients yield to the others.
     pub(super) is_divided: bool,
+    /// Whether a background service is among those that yield.
+    pub(super) has_background: bool,
+    /// Whether the clients that do not yield get all their calls.
+    pub(super) spares_others: bool,
     /// The seconds after which no call counts as running.
     pub(super) longest_call: f64,
 }
@@ -169,6 +177,7 @@ impl Demand {
                 rate: total / clients,
             });
         }
+        let division = (evaluation.circuit.shed).and_then(|(shed, _)| shed.division.as_deref());
         let slow_ms = evaluation.circuit.policy.slow_call_duration_ms;
         Self {
             groups,
@@ -182,7 +191,10 @@ impl Demand {
             slow: (slow_ms > 0).then_some(slow_ms as f64 / 1000.0),
             counted_share,
             min_token_rate: MIN_TOKEN_RATE,
-            is_divided: (evaluation.circuit.shed).is_some_and(|(shed, _)| shed.division.is_some()),
+            is_divided: division.is_some(),
+            has_background: (division.into_iter().flat_map(|division| &division.yielding))
+                .any(|side| side.cause == YieldCause::Background),
+            spares_others: division.is_some_and(|division| division.others.share_ppm >= UNLIMITED_SHARE_PPM),
             longest_call,
         }
     }

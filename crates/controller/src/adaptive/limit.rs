@@ -42,6 +42,9 @@ const LIGHT_LOAD: f64 = 40.0;
 /// After an overload, a limit ends when `rate >= ABOVE_DEMAND * demand`. The limit then has no
 /// effect, even on a demand that varies.
 const ABOVE_DEMAND: f64 = 1.3;
+/// An unused limit stays for this many seconds if a background service yields under it. It rejects
+/// nothing then, and a small quota would refuse many calls until the next limit begins.
+const BACKGROUND_RELIEF_TIME: f64 = 30.0;
 /// The part of the rate that passes while a queue drains or a quota is blocked. Those calls show
 /// when the dependency works again.
 const DRAINING_SHARE: f64 = 0.2;
@@ -270,7 +273,12 @@ impl Limit {
             Purpose::Recovery => fleet.wanted(),
             Purpose::Overload { .. } => fleet.wanted() * ABOVE_DEMAND,
         };
-        let job_may_return = fleet.demand.is_divided && self.relieved_for(fleet.now) < RETRY_TIME;
+        let wait = if fleet.demand.has_background {
+            BACKGROUND_RELIEF_TIME
+        } else {
+            RETRY_TIME
+        };
+        let job_may_return = fleet.demand.is_divided && self.relieved_for(fleet.now) < wait;
         if self.rate >= unused_from && !job_may_return {
             Usage::Unused
         } else {

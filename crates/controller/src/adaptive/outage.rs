@@ -23,7 +23,7 @@ use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 use self::steps::Steps;
 use super::numbers::{OWN_PAUSE_TIME, REGULAR_REPORT_TIME};
 use super::tally::{Cancelled, Tally};
-use super::{Admitted, Fleet, seconds};
+use super::{Admitted, Fleet, after, seconds};
 use crate::evaluation::Evaluation;
 use crate::tuning::OUTLIER;
 use crate::verdict::Verdict;
@@ -56,6 +56,9 @@ const DRAINED_TIMEOUTS: f64 = 4.0;
 /// The seconds that a queue may always take for that. Its server can work on abandoned calls, and
 /// timeouts without a class can look like refusals.
 const MIN_DRAIN_TIME: f64 = 10.0;
+/// The seconds without a further break after which a stream that has only flowed ends a stop. Among
+/// many probes, one is so long that it flows before it breaks.
+const FLOW_WAIT: f64 = OWN_PAUSE_TIME;
 
 /// The state of a stop.
 #[derive(Debug)]
@@ -70,8 +73,10 @@ pub(super) struct Outage {
     requests: f64,
     /// Whether a silence came before the last report with rejections.
     follows_silence: bool,
-    /// Whether a call has succeeded, or has got the answer to a client error.
-    has_answer: bool,
+    /// Whether a stream has broken. Clients then report no first item until its stream has flowed.
+    has_breaks: bool,
+    /// When the stop ends, because a call has succeeded or has got the answer to a client error.
+    recovers_at: Option<ClusterTime>,
     /// When admitted calls last ended.
     ended_at: ClusterTime,
 }
@@ -162,7 +167,8 @@ impl Outage {
             steps: Steps::new(now),
             requests: 0.0,
             follows_silence: false,
-            has_answer: false,
+            has_breaks: false,
+            recovers_at: None,
             ended_at: now,
         }
     }
@@ -197,7 +203,12 @@ impl Outage {
         match self.search {
             _ if !calls.is_late && all.successes + all.failures > 0 => {
                 self.on_outcomes(self.failure_evidence(details, new, at), at);
-                self.has_answer |= all.successes + calls.wrong.failures > 0;
+                let flowed = calls.streams.first_items * u64::from(self.has_breaks);
+                if all.successes + calls.wrong.failures > flowed {
+                    self.recovers_at = Some(at);
+                } else if flowed > 0 {
+                    self.recovers_at.get_or_insert(after(at, FLOW_WAIT));
+                }
             }
             Search::ProbeTraffic { cancelled } if cancelled.are_many() => self.begin_round(0, at),
             Search::Rotation { skipped_rounds }
@@ -207,7 +218,16 @@ impl Outage {
             }
             Search::ProbeTraffic { .. } | Search::Rotation { .. } => {}
         }
+        if calls.streams.broken > 0 {
+            self.on_broken_stream(at);
+        }
         has_calls || was_silent
+    }
+
+    /// A stream has broken. Like a call that hangs, it fails long after its admission.
+    pub(super) fn on_broken_stream(&mut self, at: ClusterTime) {
+        (self.has_breaks, self.failures) = (true, Failures::HANGING);
+        self.recovers_at.take_if(|recovers_at| at < *recovers_at);
     }
 
     /// Admitted calls have succeeded or failed, so the search begins again with a pause.
@@ -253,9 +273,10 @@ impl Outage {
 
 // The questions.
 impl Outage {
-    /// Whether a call has succeeded, or has got the answer to a client error.
-    pub(super) fn has_answer(&self) -> bool {
-        self.has_answer
+    /// Met once the search has shown that the dependency is back.
+    pub(super) fn recovery(&self, evaluation: &Evaluation) -> Verdict {
+        self.recovers_at
+            .map_or(Verdict::NotMet, |at| evaluation.met_from(at))
     }
 
     /// Whether load cannot explain the failures of the search: its few calls still fail when any
@@ -278,6 +299,11 @@ impl Outage {
 
     fn hangs(&self) -> bool {
         self.failures != Failures::Quick
+    }
+
+    /// Whether the probes are streams that break. No report shows such a probe while it flows.
+    fn breaks(&self) -> bool {
+        self.has_breaks && self.hangs()
     }
 
     fn failure_evidence(&self, details: &AdaptiveCalls, new: &Tally, at: ClusterTime) -> FailureEvidence {
@@ -325,10 +351,10 @@ impl Outage {
         let Some((shed, _)) = evaluation.circuit.shed else {
             return Verdict::NotMet;
         };
-        let quiet_from = match self.search {
-            Search::ProbeTraffic { .. } => self.steps.called_at(),
-            // The client of a round reports nothing while its calls run, but the others do.
-            Search::Rotation { .. } => self.steps.called_at().max(self.steps.rejected_at()),
+        // The client of a round or a stream reports nothing while its calls run, but the others do.
+        let quiet_from = match self.rotates() || self.breaks() {
+            true => self.steps.called_at().max(self.steps.rejected_at()),
+            false => self.steps.called_at(),
         };
         let retry_ms = shed.shedding.stop_retry_after_ms(quiet_from);
         evaluation.met_shortly_before(quiet_from.plus_ms(retry_ms))
@@ -347,8 +373,8 @@ impl Outage {
         }
         recent.truncate(OVERDUE_CLIENTS);
         plan.exempt = recent;
-        if !self.rotates() && limit.total <= OVERDUE_CLIENTS as f64 {
-            // One slot holds each client, instead of a rate.
+        if !self.rotates() && !self.breaks() && limit.total <= OVERDUE_CLIENTS as f64 {
+            // One slot holds each client, instead of a rate. A stream would give that slot back.
             limit.running = 1.0;
             limit.rate = 0.0;
         }

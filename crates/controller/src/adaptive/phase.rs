@@ -82,7 +82,7 @@ impl Adaptive {
             return Verdict::Met(Transition::Idle);
         }
         if let Phase::Stopped(outage) = &self.phase {
-            return Verdict::when(outage.has_answer()).map(|()| self.recovery(outage, fleet));
+            return outage.recovery(evaluation).map(|()| self.recovery(outage, fleet));
         }
         let limit = self.phase.limit();
         if let Some(start) = Limit::propose(limit, &self.streaks, &self.waits, fleet, evaluation) {
@@ -148,6 +148,11 @@ impl Adaptive {
         self.capacity = capacity;
         self.is_throttled = self.rate_limit.cause() == FailureCause::RateLimit;
         self.enter_stopped(failures, usual_failure_rate, now);
+        if let Phase::Stopped(outage) = &mut self.phase
+            && evaluation.table.run.broken > 0
+        {
+            outage.on_broken_stream(now);
+        }
         Rule::NothingSucceeds.with([
             ("failures", evaluation.table.run.length() as f64),
             ("usual_failure_rate", usual_failure_rate),

@@ -28,6 +28,13 @@ const ABOVE_USUAL: f64 = 1.4;
 /// The highest target, as a part of the timeout. The rest is room for the calls that take longer
 /// than the mean.
 const MAX_TARGET_OF_TIMEOUT: f64 = 0.75;
+/// A longer queue does not make the dependency any busier. So under an overload, the target is at
+/// most `max(LONGEST_TARGET, LONGEST_TARGET_LATENCIES * usual_latency)` seconds.
+const LONGEST_TARGET: f64 = 2.5;
+const LONGEST_TARGET_LATENCIES: f64 = 6.0;
+/// Such a short queue is often empty by chance, above all if streams keep their workers for long.
+/// So its rate grows only after this many seconds without an overload.
+const SHORT_QUEUE_HOLD: f64 = 10.0;
 /// If nothing is known of the budget, it is this multiple of the usual latency.
 const GUESSED_BUDGET_LATENCIES: f64 = 8.0;
 /// The shortest guessed budget, in seconds. Without it, the noise of very quick calls would look
@@ -282,11 +289,16 @@ impl Queue {
     }
 
     /// The latency that this limit keeps, in seconds.
-    fn target(self, fleet: &Fleet) -> f64 {
-        let usual = fleet.traffic.usual_latency();
-        match self.lowest {
-            LowestLatency::Provisional(_) => fleet.target(self.budget, usual),
-            LowestLatency::Settled(lowest) => fleet.target(self.budget, usual.max(lowest)),
+    fn target(self, limit: &Limit, fleet: &Fleet) -> f64 {
+        let usual = match self.lowest {
+            LowestLatency::Provisional(_) => fleet.traffic.usual_latency(),
+            LowestLatency::Settled(lowest) => fleet.traffic.usual_latency().max(lowest),
+        };
+        let target = fleet.target(self.budget, usual);
+        let longest = LONGEST_TARGET.max(LONGEST_TARGET_LATENCIES * fleet.traffic.usual_latency());
+        match limit.is_recovering() {
+            true => target,
+            false => target.min(longest.max(ABOVE_USUAL * usual)),
         }
     }
 
@@ -294,7 +306,7 @@ impl Queue {
     /// queue.
     fn measure(self, limit: &Limit, fleet: &Fleet) -> Measured {
         let budget = fleet.stated_budget().unwrap_or(self.budget);
-        let (traffic, target) = (fleet.traffic, self.target(fleet));
+        let (traffic, target) = (fleet.traffic, self.target(limit, fleet));
         let calls = traffic.last_since(
             limit.drained_at,
             traffic.latency * LATENCY_WINDOW_CALLS,
@@ -318,7 +330,7 @@ impl Queue {
         if let Some(latency) = recent.get().filter(|_| recent.count >= LATENCY_SAMPLES) {
             self.lowest = self.lowest.after(latency, seconds(since, now));
         }
-        let target = self.target(fleet);
+        let target = self.target(limit, fleet);
         let Measured { latency, timed_out } = self.measure(limit, fleet);
         let most_time_out = timed_out > QUEUE_TIMEOUTS_SHARE;
         let room = target / latency;
@@ -369,6 +381,9 @@ impl Queue {
         // wanted = answers * (target / latency)^GAIN
         // rate   = rate + (wanted - rate) * time / memory
         let wanted = (answers * room.powf(GAIN)).max(least);
+        let is_shortened = target < fleet.target(self.budget, traffic.usual_latency());
+        let holds = is_shortened && limit.relieved_for(now) < SHORT_QUEUE_HOLD;
+        let wanted = if holds { wanted.min(limit.rate) } else { wanted };
         let delay = latency.max(traffic.usual_latency()) + LAG;
         let memory = if is_full {
             delay
@@ -384,7 +399,7 @@ impl Queue {
     /// The hidden calls after `time` further seconds with the calls `new`. A call that has timed
     /// out no longer runs in its client, but it stays in the queue.
     fn hidden_after(self, new: &Calls, time: f64, most_time_out: bool, limit: &Limit, fleet: &Fleet) -> f64 {
-        let target = self.target(fleet);
+        let target = self.target(limit, fleet);
         let fit = limit.rate * target;
         let added = new.rate(fleet.timeouts(new, target)) - HIDDEN_SERVED_SHARE * limit.rate;
         let least = if most_time_out { fit } else { 0.0 };
@@ -393,14 +408,14 @@ impl Queue {
 
     /// Whether the queue is so long that new calls would time out.
     fn must_drain(self, limit: &Limit, fleet: &Fleet) -> bool {
-        let fit = limit.rate * self.target(fleet);
+        let fit = limit.rate * self.target(limit, fleet);
         let queued = fleet.demand.running + HIDDEN_WEIGHT * self.hidden;
         exceeds(queued, OVERFULL_FACTOR * fit)
     }
 
     /// What a limit with this formula admits at `rate`.
     pub(super) fn admitted(self, limit: &Limit, rate: f64, fleet: &Fleet) -> Admitted {
-        let target = self.target(fleet);
+        let target = self.target(limit, fleet);
         let latency = self.measure(limit, fleet).latency;
         // paced = rate * (target + LAG) / (latency + LAG)
         // A concurrency limit slows the calls like this by itself, and without the lag.

@@ -19,10 +19,14 @@ pub(super) const MANY_THROTTLED_SHARE: f64 = 0.1;
 /// The share of failures other than 429s that begins a limit.
 pub(super) const MANY_FAILURES_SHARE: f64 = 0.6;
 /// The fewest refusals that begin a limit. Fewer can be a short burst.
-const MIN_REFUSALS: f64 = 20.0;
+pub(super) const MIN_REFUSALS: f64 = 20.0;
 /// The refusals a second from which a limit begins at once. A wrong limit costs about 50 calls
 /// until the check ends it, so fewer refusals must first last for [`RARE_REFUSALS_TIME`].
 const WORTHWHILE_REFUSAL_RATE: f64 = 4.0;
+/// The share of 429s that begins a limit at once too, in a fleet with few calls.
+const WORTHWHILE_THROTTLED_SHARE: f64 = 1.0 / 3.0;
+/// The 429s per second that this share needs. With fewer, a limit would outlast a short overload.
+const MIN_THROTTLED_RATE: f64 = 1.0;
 /// The seconds after which rare refusals begin a limit too.
 const RARE_REFUSALS_TIME: f64 = 120.0;
 /// A collapse is sudden: it needs `failure_rate - usual_failure_rate >= SUDDEN_SHARE`. A dependency
@@ -111,8 +115,13 @@ pub(super) fn begin(
     let streak = streaks.of(refusal)?;
     let calls = &streak.calls;
     let refused = refusal.count(calls);
+    // With a background service, the cost of a wrong limit falls on that service first.
+    let is_small_quota = refusal == Refusal::Throttled
+        && (refused >= (WORTHWHILE_THROTTLED_SHARE * calls.ended()).max(MIN_THROTTLED_RATE * calls.time)
+            || !evaluation.circuit.policy.background_services.is_empty());
     let is_worthwhile = refused >= MIN_REFUSALS
         && (refused >= WORTHWHILE_REFUSAL_RATE * calls.time
+            || is_small_quota
             || seconds(streak.since, now) >= RARE_REFUSALS_TIME);
     let case = current_case(refusal, calls, fleet, evaluation).filter(|_| is_worthwhile)?;
     // Without successes to keep, the check could never object.
@@ -226,6 +235,10 @@ pub(super) fn step(limit: &Limit, refusal: Refusal, fleet: &Fleet, time: f64) ->
     let wanted = (EXCESS_FACTOR / limit.rate.sqrt()).clamp(least_share, MAX_REFUSED_SHARE);
     let is_divided = fleet.demand.is_divided;
     let wanted = wanted * if is_divided { DIVIDED_REFUSED_PART } else { 1.0 };
+    // A small quota refuses a call only every few seconds, so a shorter relief is chance. A
+    // background service can wait for that, while an excess would cost the calls of the others.
+    let refusal_gap = f64::from(fleet.demand.has_background) / (wanted * limit.rate);
+    let doubling_time = doubling_time.max(refusal_gap);
     // growth = wanted * 2^(relieved_for / doubling_time)
     // rate   = rate * exp((growth - refused) * time / reaction)
     // So the rate is steady when `refused = wanted`, and rises ever faster without refusals.
@@ -241,6 +254,13 @@ pub(super) fn step(limit: &Limit, refusal: Refusal, fleet: &Fleet, time: f64) ->
     };
     let rate = limit.rate * ((growth - refused) * time / reaction).exp();
     let rate = rate.max(least.min(limit.rate)).min(most.max(limit.rate));
+    // Such rare refusals would also lower the rate too slowly, so it drops below the quota at once.
+    let drops = refusal_gap > QUOTA_DOUBLING_TIME && refused > wanted && fleet.demand.spares_others;
+    let rate = if drops {
+        rate.min(BELOW_CAPACITY * fleet.last_yield().rate)
+    } else {
+        rate
+    };
     let pressure = match refused > wanted {
         true => Pressure::Overloaded,
         false => Pressure::Relieved,

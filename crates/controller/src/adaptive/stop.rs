@@ -1,6 +1,8 @@
 //! Decides when an adaptive circuit blocks calls because none of them succeeds, and whether an
 //! overload has caused that.
 
+use std::ops::RangeInclusive;
+
 use brama_core::ClusterTime;
 
 use super::limit::{Formula, Limit};
@@ -16,6 +18,16 @@ use crate::verdict::Verdict;
 /// The shortest run of sampled failures that stops a fleet. A stop hits all clients, so it needs
 /// more evidence than a suspension.
 const MIN_RUN: u64 = 10;
+/// The shortest run that stops a fleet in which nearly all clients have failed.
+const MIN_SHARED_RUN: u64 = 8;
+/// The shortest run of broken streams that stops such a fleet. A break shows late, so each further
+/// one would cost several broken answers.
+const MIN_BROKEN_RUN: u64 = 5;
+/// The part of the clients that counts as nearly all.
+const SHARED_RUN_CLIENTS: f64 = 0.75;
+/// The sizes of the fleets for which [`MIN_SHARED_RUN`] applies. A smaller one gives too little
+/// evidence, and a larger one soon has enough failing clients anyway.
+const SHARED_RUN_FLEETS: RangeInclusive<usize> = 3..=8;
 /// Failures within this many seconds can be one short blip, however quick calls are.
 const SHORTEST_BLIP: f64 = REPORT_TIME;
 /// The longest blip, in seconds. If no older call succeeds for so long, even slow calls stop.
@@ -53,6 +65,8 @@ pub(super) enum StopCase {
     NoHealthyCaller,
     /// A long run of proven clients is no chance, and has enough failing clients.
     EnoughClientsFail,
+    /// A run is no chance, and nearly all clients have failed in it.
+    SharedRun,
     /// A long run has lasted until its deadline without a success.
     DeadlinePassed,
     /// Clients are suspended, and none of the others works.
@@ -95,6 +109,7 @@ pub(super) fn case(
     };
     evaluation.met_from(first_check_at).and_then(|()| {
         run.by_evidence()
+            .or_else(|| Verdict::when(run.is_shared()).map(|()| StopCase::SharedRun))
             .or_else(|| run.by_deadline())
             .or_else(|| run.by_suspensions())
     })
@@ -155,6 +170,28 @@ impl<'a> FailingRun<'a> {
         } else {
             Verdict::NotMet
         }
+    }
+
+    /// Whether a shorter run is enough, because nearly all clients have failed in it. A small fleet
+    /// would otherwise wait for the second failure of each client.
+    fn is_shared(&self) -> bool {
+        let evaluation = self.evaluation;
+        let run = &evaluation.table.run;
+        let streams_break = run.broken >= MIN_BROKEN_RUN
+            && self.fleet.traffic.breaks.chance_of(run.broken) <= evaluation.tuning.chance;
+        let calls_fail = run.proven >= MIN_SHARED_RUN && evaluation.is_significant(run.counted);
+        if !self.goes_on() || !(streams_break || calls_fail) {
+            return false;
+        }
+        let failing = (evaluation.present()).filter(|(_, client)| client.failed_at >= self.began_at);
+        let present = evaluation.present().count();
+        let most = (SHARED_RUN_CLIENTS * present as f64).ceil() as usize;
+        let needed = match streams_break {
+            true => most.min(evaluation.tuning.min_failing_clients),
+            false if SHARED_RUN_FLEETS.contains(&present) => most,
+            false => return false,
+        };
+        failing.count() >= needed.max(evaluation.circuit.policy.min_reporters.max(1) as usize)
     }
 
     /// Met if a long run has lasted until its deadline.
@@ -231,6 +268,8 @@ fn time_for_a_success(
     let are_stray =
         limit.is_some_and(|limit| failed.rate(failed.failures) < STRAY_SHARE * limit.rate.min(demand.total));
     match limit.and_then(Limit::overload_formula) {
+        // A broken stream has had its answer, so no queue, quota or earlier success explains it.
+        _ if evaluation.table.run.broken >= MIN_BROKEN_RUN => traffic.latency.min(SHORTEST_BLIP),
         Some(Formula::Queue(_)) if traffic.rise.is_some() && !are_refused(&failed, timeout, fleet) => {
             DRAIN_TIMEOUTS * timeout
         }

@@ -5,7 +5,7 @@ use brama_core::ClusterTime;
 
 use super::numbers::{OWN_PAUSE_TIME, REGULAR_REPORT_TIME};
 use super::refusals::Refusal::{self, Failures, Throttled};
-use super::refusals::{MANY_FAILURES_SHARE, MANY_THROTTLED_SHARE};
+use super::refusals::{MANY_FAILURES_SHARE, MANY_THROTTLED_SHARE, MIN_REFUSALS};
 use super::seconds;
 use super::tally::Tally;
 use crate::Rule;
@@ -13,6 +13,9 @@ use crate::tuning::REPORT_TIME;
 
 /// The fewest calls of a streak that show what the dependency serves without a limit.
 const MEASURED_CALLS: f64 = 80.0;
+/// The seconds of 429s that show a quota with fewer calls. A quota serves a fixed rate, so its
+/// successes vary little.
+const MEASURED_QUOTA_TIME: f64 = 10.0;
 /// The calls of a streak decay with a memory of this many refusals.
 const MEMORY_REFUSALS: f64 = 160.0;
 /// The memory of a streak is at least this many seconds, however many refusals they have.
@@ -43,9 +46,11 @@ impl Streak {
     /// Whether the streak has enough calls to show what the dependency serves without a limit. In
     /// less than a second, only the clients with failures have reported.
     pub(super) fn is_measured(&self) -> bool {
+        let calls = &self.calls;
+        let shows_quota = calls.time >= MEASURED_QUOTA_TIME && calls.throttled >= MIN_REFUSALS;
         self.incomplete_for <= 0.0
-            && self.calls.time >= REGULAR_REPORT_TIME
-            && self.calls.successes + self.calls.failures >= MEASURED_CALLS
+            && calls.time >= REGULAR_REPORT_TIME
+            && (calls.successes + calls.failures >= MEASURED_CALLS || shows_quota)
     }
 
     /// Counts the calls of a report, of which `refused` are refusals of the streak's kind.

@@ -6,6 +6,7 @@ use brama_core::ClusterTime;
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
 
 use super::answers::{LastAnswers, Timing};
+use super::breaks::Breaks;
 use super::numbers::{CAREFUL_SAMPLES, OWN_PAUSE_TIME, REGULAR_REPORT_TIME, SILENT_CALLS};
 use super::tally::Tally;
 use super::{Reporter, seconds};
@@ -125,6 +126,7 @@ pub(super) struct Traffic {
     /// The calls a second in `usual`, without the times in which most calls fail.
     usual_rate: Mean,
     answers: LastAnswers,
+    pub(super) breaks: Breaks,
     /// The share of the calls that say nothing about the dependency.
     ignored: Mean,
 }

@@ -16,6 +16,8 @@ pub(crate) struct FleetRun {
     pub(crate) proven: u64,
     /// All failures, also of suspended clients and of calls that were not sampled.
     pub(crate) failures: u64,
+    /// The broken streams among `failures`, without those of suspended clients.
+    pub(crate) broken: u64,
     /// When `failures` reached the limit of their rule.
     pub(crate) met_at: Option<ClusterTime>,
     /// Whether the run has stopped an adaptive fleet.
@@ -76,6 +78,7 @@ impl FleetRun {
     /// Follows a success that the state machine does not count, so that its run goes on.
     pub(super) fn on_uncounted_success(&mut self) {
         self.failures = 0;
+        self.broken = 0;
         self.met_at = None;
         self.has_stopped = false;
     }
@@ -95,6 +98,9 @@ impl FleetRun {
             self.proven += new.counted;
         }
         self.failures += new.all;
+        if !calls.is_suspended {
+            self.broken += calls.streams.broken.min(new.all);
+        }
         if self.failures >= calls.limit {
             self.met_at.get_or_insert(at);
         }

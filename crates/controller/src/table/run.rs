@@ -27,7 +27,8 @@ pub(crate) struct Run {
     pub(crate) ends_invalid: bool,
     /// [`ReportedCalls::failure_status`] of the last report.
     pub(crate) status: Option<u16>,
-    /// With `adaptive`: whether a call of the run has timed out.
+    /// With `adaptive`: whether a call of the run has timed out, or was a stream that has broken.
+    /// A probe would then take long too.
     pub(crate) has_timeouts: bool,
     /// The failures of calls with a permit.
     pub(crate) probes: u64,
@@ -91,7 +92,7 @@ impl Run {
         self.ends_invalid = invalid == added;
         self.status = calls.failure_status;
         if let Some(details) = &calls.adaptive {
-            self.has_timeouts |= details.timeouts > 0;
+            self.has_timeouts |= details.timeouts > 0 || calls.streams.broken > 0;
             if details.rate_limited > 0 && calls.class.is_none() {
                 self.count_refusals(details, added, at);
             }

@@ -18,6 +18,8 @@ impl Demand {
             slow: None,
             counted_share: 1.0,
             is_divided: false,
+            has_background: false,
+            spares_others: false,
             min_token_rate: MIN_TOKEN_RATE,
             longest_call: 2.0,
         }

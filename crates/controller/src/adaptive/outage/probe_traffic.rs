@@ -20,6 +20,9 @@ const CALLS_PER_EXPIRY: f64 = 0.8;
 /// come at the rate `CONFIRMING_CALLS / age^2`. Calls that hang get none, because they could fill a
 /// queue.
 const CONFIRMING_CALLS: f64 = 12.0;
+/// Those calls are at most this part of the demand. Otherwise the stop of a quiet fleet would
+/// reject nothing in its first seconds.
+const CONFIRMING_OF_DEMAND: f64 = 0.25;
 /// A pause of the probe traffic ends when the fleet has wanted 20 calls, but only after 2 s.
 const PROBE_TRAFFIC_PAUSE: PauseRule = PauseRule {
     wanted: 20.0,
@@ -31,6 +34,9 @@ const BURST_RATE: f64 = 4.0;
 /// Between two pauses, the probe traffic has at least this multiple of its mean rate. So the next
 /// call follows soon after a pause.
 const BURST_FACTOR: f64 = 3.0;
+/// The same multiple while streams break. It is lower, because further streams begin before the
+/// first one breaks and causes the next pause.
+const BREAKING_BURST_FACTOR: f64 = 1.75;
 /// The views that each pause sends to each client: one at its start, and one at its end.
 const VIEWS_PER_PAUSE: f64 = 2.0;
 /// The most views per second that pauses may cause. A larger fleet gets probe traffic without
@@ -101,9 +107,19 @@ pub(super) fn plan(outage: &Outage, capacity: Option<f64>, fleet: &Fleet, evalua
 fn rates(outage: &Outage, capacity: Option<f64>, fleet: &Fleet, evaluation: &Evaluation) -> Rates {
     let demand = fleet.demand;
     let mean = mean_rate(outage, fleet, evaluation);
+    let can_pause = mean < BURST_RATE && VIEWS_PER_PAUSE * mean * demand.clients < PAUSE_VIEWS_PER_SECOND;
     if outage.hangs() {
-        Rates::without_pauses(mean.min(HANGING_OF_CAPACITY * capacity.unwrap_or(demand.total)))
-    } else if mean < BURST_RATE && VIEWS_PER_PAUSE * mean * demand.clients < PAUSE_VIEWS_PER_SECOND {
+        let mean = mean.min(HANGING_OF_CAPACITY * capacity.unwrap_or(demand.total));
+        let factor = if outage.breaks() && can_pause {
+            BREAKING_BURST_FACTOR
+        } else {
+            1.0
+        };
+        Rates {
+            mean,
+            active: factor * mean,
+        }
+    } else if can_pause {
         Rates {
             mean,
             active: BURST_RATE.max(BURST_FACTOR * mean),
@@ -124,7 +140,7 @@ fn mean_rate(outage: &Outage, fleet: &Fleet, evaluation: &Evaluation) -> f64 {
     let confirming = if outage.hangs() {
         0.0
     } else {
-        CONFIRMING_CALLS / age.powi(2)
+        (CONFIRMING_CALLS / age.powi(2)).min(CONFIRMING_OF_DEMAND * demand.total)
     };
     let wanted = of_breakers.max(confirming).min(FIRST_RATE / age.sqrt());
 
