@@ -20,6 +20,8 @@ use crate::verdict::Verdict;
 const MIN_RUN: u64 = 10;
 /// The shortest run that stops a fleet in which nearly all clients have failed.
 const MIN_SHARED_RUN: u64 = 8;
+/// The highest usual failure rate for so short a run. A rate above it is often still rising.
+const SHARED_RUN_FAILURE_RATE: f64 = 0.1;
 /// The shortest run of broken streams that stops such a fleet. A break shows late, so each further
 /// one would cost several broken answers.
 const MIN_BROKEN_RUN: u64 = 5;
@@ -179,7 +181,9 @@ impl<'a> FailingRun<'a> {
         let run = &evaluation.table.run;
         let streams_break = run.broken >= MIN_BROKEN_RUN
             && self.fleet.traffic.breaks.chance_of(run.broken) <= evaluation.tuning.chance;
-        let calls_fail = run.proven >= MIN_SHARED_RUN && evaluation.is_significant(run.counted);
+        let calls_fail = run.proven >= MIN_SHARED_RUN
+            && evaluation.table.usual_failures.highest() <= SHARED_RUN_FAILURE_RATE
+            && evaluation.is_significant(run.counted);
         if !self.goes_on() || !(streams_break || calls_fail) {
             return false;
         }
