@@ -8,6 +8,7 @@ pub mod query;
 pub mod reply;
 mod sampled;
 mod stored_configure;
+mod streams;
 
 use std::sync::Arc;
 

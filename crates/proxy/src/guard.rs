@@ -11,6 +11,9 @@
 //! Many servers send good headers before they begin the work, so these alone are no answer. The
 //! body is a stream: the client learns of each piece or event as an [item](OwnedPermit::item).
 
+mod redirects;
+mod stream_pauses;
+
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -22,6 +25,8 @@ use brama_client::{
 use http::{HeaderMap, StatusCode};
 use tokio::time::{Instant, timeout};
 
+use self::redirects::Redirects;
+use self::stream_pauses::{Stream, StreamPauses};
 use crate::error_log::ErrorLog;
 use crate::limits::{CallSlot, MAX_ERROR_BYTES, URGENT_OUTCOME};
 use crate::message::error_codes;
@@ -29,8 +34,6 @@ use crate::message::events::{Events, Seen};
 use crate::message::responses::Rejection;
 use crate::metrics::{Metrics, TOO_MANY_CALLS};
 use crate::problem::{Kind, Problem};
-use crate::redirects::Redirects;
-use crate::stream_pauses::{Stream, StreamPauses};
 
 /// The wait for the answer to a registration. The client then repeats it in the background.
 const REGISTER_TIMEOUT: Duration = Duration::from_millis(500);

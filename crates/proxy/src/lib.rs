@@ -26,8 +26,6 @@ mod metrics;
 mod settings;
 
 mod error_log;
-mod redirects;
-mod stream_pauses;
 
 mod guard;
 mod upstream;

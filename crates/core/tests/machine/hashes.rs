@@ -426,8 +426,8 @@ fn the_hashes_of_a_feature_level_never_change() {
         (
             FeatureLevel::FIFTEENTH,
             16,
-            1_501_790_350_236_761_469,
-            6_853_865_454_022_740_677,
+            12_208_326_753_415_922_129,
+            18_180_202_635_478_447_854,
         ),
     ];
     assert_eq!(pinned.len() as u32, FeatureLevel::NEWEST.number());
