@@ -8,8 +8,8 @@
 //! | is a [redirect](crate::redirects) that its caller follows | a part of the next call |
 //! | ends in another way before the first byte of a good body | ignored |
 //!
-//! Many servers send good headers before they begin the work, so these alone are no answer. The
-//! body is a stream: the client learns of each piece or event as an [item](OwnedPermit::item).
+//! Many servers send good headers before they begin the work, so these alone do not count as an
+//! answer. The body is a stream, and each piece or event is an [item](OwnedPermit::item).
 
 mod redirects;
 mod stream_pauses;

@@ -50,7 +50,7 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	if !hasItem {
 		g.unanswered.OnEnd(&o, t.AdmittedAt)
 	} else if o.WasSlow = t.stream.wasSlow; o.Cancelled {
-		// A reader that leaves is no failure, even after the drop limit.
+		// Leaving a stream does not count as a failure, even after the drop limit.
 		o.Kind, o.Failure = outcome.Ignored, outcome.Failure{}
 	}
 	if t.cohort != nil {

@@ -116,7 +116,7 @@ export class Stream {
     this.setTimer();
   }
 
-  /** The reader has stopped early. If it has waited for an item in vain, that is no success. */
+  /** The reader has stopped early. An unanswered wait does not count as a success. */
   leave(): void {
     this.end(this.ticket.items || this.isUnread ? "success" : "ignored");
   }
