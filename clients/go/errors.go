@@ -54,7 +54,7 @@ func newRejectedError(r admission.Rejection) error {
 	return &RejectedError{r.Circuit.Identifier, r.Circuit.Scope, State(r.State), r.Reason, Cause(r.Cause), SheddingCause(r.SheddingCause), r.Retry, r.Message}
 }
 
-// A Cause says what has stopped a call: see docs/operate/rejected.md.
+// A Cause says what has stopped a call: see docs/operate/troubleshooting.md.
 type Cause string
 
 // The causes of a [RejectedError].

@@ -26,7 +26,7 @@ const (
 // A Switch is On, Off, or inherited.
 type Switch int
 
-// Policy has the options of docs/concepts/policies.md. A field with its zero value is inherited
+// Policy has the options of docs/reference/policies.md. A field with its zero value is inherited
 // from the cluster. The comments give the built-in defaults. The cluster checks the exact limits.
 type Policy struct {
 	// MaxAttempts is the number of consecutive failures that open the circuit, or Off (5).

@@ -1,6 +1,6 @@
 # Alerts for Prometheus, with the two jobs of prometheus.yml. Several clusters must differ in one of
 # the labels `job`, `cluster` and `namespace`. Give the last two to both jobs of a cluster.
-# docs/reference/metrics.md explains the metrics, docs/operate/operations.md what to do. `critical`
+# docs/reference/metrics.md explains the metrics, docs/operate/deploy.md what to do. `critical`
 # is for a pager. The intervals of scrapes and of evaluations may be up to a minute.
 groups:
   # Your dependencies. The labels `scope` and `circuit` name the circuit.
@@ -169,14 +169,14 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations: { summary: "Open circuits do not become half-open" }
-      # A disk is almost full, full, or not responding. See docs/operate/failures.md.
+      # A disk is almost full, full, or not responding. See docs/operate/troubleshooting.md.
       - alert: BramaDisk
         expr: brama_disk_state{state!="ok"} == 1
         for: 1m
         labels: { severity: critical }
         annotations: { summary: "The disk of {{ $labels.instance }} is {{ $labels.state }}" }
       # Two nodes have different states, because of faulty hardware or a bug. See
-      # docs/operate/failures.md.
+      # docs/operate/troubleshooting.md.
       - alert: BramaNodesDiffer
         expr: increase(brama_agreement_differences_total[1h]) > 0
         labels: { severity: critical }

@@ -2,7 +2,7 @@
 //
 //	client, err := brama.NewClient(brama.Config{Observer: bramaotel.New()})
 //
-// It is a module of its own, so that the client has no dependencies. docs/service/clients.md lists
+// It is a module of its own, so that the client has no dependencies. docs/reference/clients.md lists
 // the metrics and the attributes of spans.
 package bramaotel
 

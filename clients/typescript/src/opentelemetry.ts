@@ -1,6 +1,6 @@
 /**
  * Sends a client's calls to OpenTelemetry. Only this module loads `@opentelemetry/api`, and no
- * other one imports it. See "OpenTelemetry" in docs/service/clients.md.
+ * other one imports it. See "OpenTelemetry" in docs/reference/clients.md.
  *
  * @module brama-client/opentelemetry
  */

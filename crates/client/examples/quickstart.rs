@@ -1,7 +1,7 @@
 //! Shows the main parts of the client. Run `brama dev` in one terminal, and
 //! `cargo run -p brama-client --example quickstart [ENDPOINT..]` in another.
 //!
-//! The snippets in docs/service/rust.md are taken from this file. The test `guide.rs` compares
+//! The snippets in crates/client/README.md are taken from this file. The test `guide.rs` compares
 //! them.
 
 use std::error::Error;

@@ -1,6 +1,6 @@
 //! Admits or rejects the calls of a circuit, and counts their outcomes for the cluster.
 //!
-//! docs/internals/mechanisms.md has the problem, an example and the terms of each mechanism, and
+//! docs/internals/protocol.md has the problem, an example and the terms of each mechanism, and
 //! docs/internals/protocol.md the exact rules.
 //!
 //! This module has no I/O, task, lock, clock or source of randomness: each method gets the time,

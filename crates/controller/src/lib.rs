@@ -95,7 +95,7 @@
 //!   evaluation with `schedule`.
 //!
 //! # Terms
-//! docs/internals/mechanisms.md explains samples, suspensions and limits. These terms are the
+//! docs/internals/protocol.md explains samples, suspensions and limits. These terms are the
 //! controller's own:
 //!
 //! | term | meaning |

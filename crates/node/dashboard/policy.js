@@ -1,5 +1,5 @@
 // The options of a policy: what they mean, and how people write their values.
-// docs/concepts/policies.md explains them.
+// docs/reference/policies.md explains them.
 
 import { difference, NEVER_OPENS, parseRules, rulesText } from "./class-rules.js";
 import { duration, parseDuration, visible } from "./format.js";

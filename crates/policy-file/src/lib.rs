@@ -1,5 +1,5 @@
 //! Policy files: the policies of circuits, profiles and defaults in TOML. The command line and HTTP
-//! both read and write them here. `docs/operate/policy-files.md` describes the format.
+//! both read and write them here. `docs/operate/circuits.md` describes the format.
 //!
 //! ```text
 //! bytes  ->  TOML  ->  entries, and their lines  ->  request       export  ->  TOML

@@ -2,7 +2,7 @@
 //!
 //! A [`Proxy`] has a listener, an upstream and a circuit for each dependency. It is a program of
 //! the Rust client, and decides nothing itself: it asks for a permit, forwards the request, and
-//! reports what the upstream did. docs/service/proxy.md describes it for users.
+//! reports what the upstream did. docs/guide/proxy.md describes it for users.
 //!
 //! ```text
 //!  caller ──► screen ──► hyper ──► exchange ──► hyper ──► upstream

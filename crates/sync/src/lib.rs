@@ -7,7 +7,7 @@
 //! about 30 randomly chosen calls a second at once, all clients together. Each client sums up its
 //! other calls, and reports the sums every 20 s.
 //!
-//! docs/internals/mechanisms.md explains views, reports and their items, samples, sessions and
+//! docs/internals/protocol.md explains views, reports and their items, samples, sessions and
 //! streams, as a client sees them. Each further idea has the module that explains it:
 //!
 //! | idea | module |

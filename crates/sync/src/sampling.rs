@@ -1,6 +1,6 @@
 //! The arithmetic of sampling: how many samples a node wants, and how many calls they stand for.
 //!
-//! "Sampling" in docs/internals/mechanisms.md explains why a large fleet samples its calls. With
+//! "Sampling" in docs/internals/protocol.md explains why a large fleet samples its calls. With
 //! 10,000 calls a second and a share of 0.002, a fleet sends 20 samples a second. A share that is
 //! too high costs more reports, and one that is too low delays an opening. Neither makes a wrong
 //! opening more likely.

@@ -1,4 +1,4 @@
-"""Consumes a queue of RabbitMQ behind a circuit. docs/service/queues.md explains it."""
+"""Consumes a queue of RabbitMQ behind a circuit. docs/guide/queues.md explains it."""
 
 import logging
 import threading

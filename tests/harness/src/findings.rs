@@ -40,7 +40,7 @@ pub enum Verdict {
 }
 
 impl Findings {
-    /// Adds a broken guarantee (`"G3"`, see docs/concepts/correctness.md), or a limit of a scenario
+    /// Adds a broken guarantee (`"G3"`, see docs/concepts/guarantees.md), or a limit of a scenario
     /// that was exceeded.
     pub fn broken(&mut self, guarantee: &'static str, what: impl Into<String>) {
         self.broken.entry(guarantee).or_default().push(what.into());

@@ -1,6 +1,6 @@
 //! Runs real `brama` processes with faults: crashes, pauses, partitions, slow links, wrong clocks
 //! and failing disks. Clients work meanwhile, and their recorded history is checked against the
-//! guarantees (docs/concepts/correctness.md).
+//! guarantees (docs/concepts/guarantees.md).
 //!
 //! ```text
 //!   hosts        network namespaces: one for each node, and one for all clients

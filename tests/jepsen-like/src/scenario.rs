@@ -10,7 +10,7 @@
 //! programs that use the same toolkit.
 //!
 //! The help of `brama-faults` lists all scenarios. The documentation of each module names the
-//! guarantees that it tests (G1 to G17, see `docs/concepts/correctness.md`).
+//! guarantees that it tests (G1 to G17, see `docs/concepts/guarantees.md`).
 
 mod requirement;
 

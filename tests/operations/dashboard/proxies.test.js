@@ -1,4 +1,4 @@
-// The dashboard behind nginx and HAProxy, with the configurations in docs/operate/proxies.md.
+// The dashboard behind nginx and HAProxy, with the configurations in docs/operate/security.md.
 
 import assert from "node:assert/strict";
 import { execFile, spawn, spawnSync } from "node:child_process";
@@ -61,7 +61,7 @@ for (const { program, flags, begin, end } of PROXIES) {
     };
     for (const node of nodes) await ready(node.url);
 
-    const docs = await readFile(new URL("../../../docs/operate/proxies.md", import.meta.url), "utf8");
+    const docs = await readFile(new URL("../../../docs/operate/security.md", import.meta.url), "utf8");
     const config = docs.split("```" + program)[1].split("```")[0]
       .replace(/db(\d)\.internal:7401/g, (_, id) => `127.0.0.1:${ports[id - 1]}`)
       .replace("*:443", address)

@@ -12,7 +12,7 @@ SOURCES = {
 
 
 def test_each_block_is_a_part_of_a_tested_file() -> None:
-    page = (PROJECT / "docs/service/queues.md").read_text()
+    page = (PROJECT / "docs/guide/queues.md").read_text()
     blocks = re.findall(r"^```(\w+)\n(.*?)^```$", page, re.MULTILINE | re.DOTALL)
     assert {language for language, _ in blocks} == set(SOURCES)
     for language, code in blocks:

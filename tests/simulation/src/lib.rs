@@ -21,7 +21,7 @@ pub type Ms = u64;
 /// A broken guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broken {
-    /// The guarantee, as numbered in docs/concepts/correctness.md.
+    /// The guarantee, as numbered in docs/concepts/guarantees.md.
     pub guarantee: &'static str,
     /// A description of the problem.
     pub what: String,

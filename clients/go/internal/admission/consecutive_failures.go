@@ -10,7 +10,7 @@ import (
 // This file counts the consecutive failures of this process. When they reach the policy's
 // threshold, the gate reports them at once and begins a hold: new calls wait for the cluster's
 // answer, so that no more of them reach the dependency than with a local breaker. Without the
-// cluster, they open the offline breaker instead. See "Hold" in docs/internals/mechanisms.md.
+// cluster, they open the offline breaker instead. See "Hold" in docs/internals/protocol.md.
 
 // A run counts the consecutive failures of one rule. A success ends all runs.
 type run struct {

@@ -10,7 +10,7 @@ import (
 )
 
 // This file decides whether one call is admitted, is rejected, or waits. The checks have the
-// numbers of the protocol. See "Decide" in docs/internals/mechanisms.md.
+// numbers of the protocol. See "Decide" in docs/internals/protocol.md.
 
 // A call waits for at most a tenth of its time for a view or a hold, and a quarter for a permit.
 const viewPart, permitPart = 10, 4

@@ -9,7 +9,7 @@ import (
 )
 
 // These tests cover the time that a call loses in the client. See "Decide" and "Stalls" in
-// docs/internals/mechanisms.md.
+// docs/internals/protocol.md.
 
 // The three results are the waits for a view, a hold and a permit. No wait exceeds the given
 // maximum of 1 s. A context that can be cancelled may hide a deadline, so its call waits for a view

@@ -8,7 +8,7 @@ import (
 )
 
 // This file declares what a Gate needs from the rest of the client, because a gate opens no socket
-// and starts no goroutine. See "Gates and views" in docs/internals/mechanisms.md.
+// and starts no goroutine. See "Gates and views" in docs/internals/protocol.md.
 
 // An Environment is what the gates of one client share. A gate holds its lock while it calls any
 // of these parts, so they must neither block nor call the gate.

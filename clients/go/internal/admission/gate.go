@@ -1,6 +1,6 @@
 // Package admission decides about the calls of one circuit, and counts them. A call passes
 // Gate.Admit before its work, and Gate.End after it. See "Gates and views" in
-// docs/internals/mechanisms.md.
+// docs/internals/protocol.md.
 //
 // The package knows no socket, and starts no goroutine. A Gate reaches the cluster and the work in
 // the background only through the interfaces of its Environment.

@@ -12,7 +12,7 @@ import (
 )
 
 // These tests cover the calls beside a probe that never ends. See "Siblings" in
-// docs/internals/mechanisms.md.
+// docs/internals/protocol.md.
 
 // besideAHangingProbe runs the test in fake time, with a probe of the offline breaker and with one
 // that has a permit. The probe has just begun, and siblings are set to wait.

@@ -11,7 +11,7 @@ import (
 )
 
 // This file lets a call pass that begins inside another call of the same circuit. See "Limit" and
-// "Probes" in docs/internals/mechanisms.md.
+// "Probes" in docs/internals/protocol.md.
 //
 // The client finds the outer call through the context. For code that does not pass its context on,
 // it also marks the goroutine of the outer call.

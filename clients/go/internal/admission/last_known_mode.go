@@ -6,7 +6,7 @@ import "brama.example/brama.git/clients/go/internal/base"
 // without a quorum can be out of date, so the gate only remembers the newest mode that such nodes
 // have told it, and obeys that once it has found no node with a quorum. A call's wait for its first
 // view is here too, because the end of that wait is when the last known mode takes effect. See
-// "Last known mode" in docs/internals/mechanisms.md.
+// "Last known mode" in docs/internals/protocol.md.
 
 // A lastKnownMode is what nodes without a quorum have said, if that is newer than the gate's view.
 type lastKnownMode struct {

@@ -13,7 +13,7 @@ import (
 )
 
 // This file counts the running calls of an adaptive circuit, and applies its limit. The periods of
-// cohorts are called spans here. See "Limit" in docs/internals/mechanisms.md.
+// cohorts are called spans here. See "Limit" in docs/internals/protocol.md.
 
 const (
 	maxCallWithoutLimit = 10 * time.Minute

@@ -10,7 +10,7 @@ import (
 )
 
 // This file has the breaker that decides without the cluster. See "Offline breaker" and
-// "Suspension" in docs/internals/mechanisms.md.
+// "Suspension" in docs/internals/protocol.md.
 
 // An offlineBreaker decides for a gate without the cluster. Its methods need the gate's lock.
 type offlineBreaker struct {

@@ -8,7 +8,7 @@ import (
 // This file counts the outcomes of calls for the offline breaker, which decides while the cluster
 // cannot: its probes close or reopen it, and a failure rate can open it. The shadow breaker gets
 // every outcome, so that it is up to date when the client goes offline. See "Offline breaker" in
-// docs/internals/mechanisms.md.
+// docs/internals/protocol.md.
 
 // feedShadowBreaker counts a success or a failure. An exempt client error is neither.
 func (g *Gate) feedShadowBreaker(k outcome.Kind, isExempt bool, now base.Instant) {

@@ -10,7 +10,7 @@ import (
 
 // While a circuit is half-open, the cluster hands out permits so that only a few calls of the whole
 // fleet probe the dependency. This file asks for those permits, and passes them to calls. See
-// "Probes" in docs/internals/mechanisms.md.
+// "Probes" in docs/internals/protocol.md.
 
 const (
 	// The shortest pause after a request that has brought no permit.

@@ -10,7 +10,7 @@ import (
 )
 
 // This file tracks the running probes of this process, and the calls that begin beside them. See
-// "Probes" and "Siblings" in docs/internals/mechanisms.md.
+// "Probes" and "Siblings" in docs/internals/protocol.md.
 
 const (
 	// A call that begins before a probe is this old is its sibling.

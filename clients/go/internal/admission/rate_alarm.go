@@ -9,7 +9,7 @@ import (
 // This file sends the regular report early when the calls of this process reach the policy's
 // failure rate. The cluster computes rates only from regular reports, so it would otherwise open
 // the circuit up to one report interval later than a local breaker. See "When to report" in
-// docs/internals/mechanisms.md.
+// docs/internals/protocol.md.
 
 // The least time between two reports that the own rate causes.
 const rateReportGap = 100 * time.Millisecond

@@ -9,7 +9,7 @@ import (
 
 // This file tells a consumer of a queue how long to pause before it fetches its next job, so that
 // it does not take jobs whose calls would be rejected. See "Readiness" in
-// docs/internals/mechanisms.md.
+// docs/internals/protocol.md.
 
 const (
 	// The bounds of a backoff. ReadyIn also returns the first while it awaits the half-open view,

@@ -13,7 +13,7 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// These tests cover ReadyIn and WaitReady. See "Readiness" in docs/internals/mechanisms.md.
+// These tests cover ReadyIn and WaitReady. See "Readiness" in docs/internals/protocol.md.
 
 const (
 	closedView   = `{"admit": "all", "state": "closed", "generation": 1}`

@@ -12,7 +12,7 @@ import (
 // This file takes the outcome of each finished call, and routes it to the parts that need it:
 // sampler.go chooses whether it is reported at once, report_buffer.go keeps it for its report, and
 // consecutive_failures.go, rate_alarm.go and offline_recorder.go act on the failures of this
-// process. See "When to report" in docs/internals/mechanisms.md.
+// process. See "When to report" in docs/internals/protocol.md.
 //
 // End has two fast paths: a success of a healthy circuit only raises a counter, and a streak adds
 // to the item of a failure. All other calls take the general path through countResult.

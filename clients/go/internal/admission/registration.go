@@ -9,7 +9,7 @@ import (
 )
 
 // This file creates a circuit in the cluster, with the policy that the program has declared. See
-// "Registration" in docs/internals/mechanisms.md.
+// "Registration" in docs/internals/protocol.md.
 
 // The pause after the cluster has refused a registration.
 const registerPause = 10 * time.Second

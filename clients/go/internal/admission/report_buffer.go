@@ -10,7 +10,7 @@ import (
 
 // This file keeps the outcomes of one circuit until the next report takes them. It sums calls up in
 // items, so that memory and reports stay small however many calls there are. A new item begins only
-// where the cluster must tell outcomes apart. See "Items" in docs/internals/mechanisms.md.
+// where the cluster must tell outcomes apart. See "Items" in docs/internals/protocol.md.
 
 const (
 	MaxItems    = 128

@@ -10,7 +10,7 @@ import (
 )
 
 // These tests cover the bounds on outcomes that wait for a report. See "Items" in
-// docs/internals/mechanisms.md.
+// docs/internals/protocol.md.
 
 // Each generation begins a new item. To save memory, the text of a failure is cut in all earlier
 // items, and in the old one. That must not change the text that the cluster gets.

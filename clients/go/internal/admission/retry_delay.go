@@ -9,7 +9,7 @@ import (
 // This file computes how long a rejected caller should wait when the client does not know when the
 // circuit will admit calls again. The delays grow and are spread out, so that the callers neither
 // poll in a tight loop nor all return at once. See "Retry delay" and "Shedding" in
-// docs/internals/mechanisms.md.
+// docs/internals/protocol.md.
 
 const (
 	firstRetryDelay, longestRetryDelay = 500 * time.Millisecond, 20 * time.Second

@@ -7,7 +7,7 @@ import (
 	"brama.example/brama.git/clients/go/internal/base"
 )
 
-// See "Retry delay" in docs/internals/mechanisms.md.
+// See "Retry delay" in docs/internals/protocol.md.
 
 // Each case has the time of a rejection and the least delay for it, in milliseconds. The last call
 // comes over 1 s after all callers were due back, so the delay starts over.

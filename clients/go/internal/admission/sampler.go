@@ -7,7 +7,7 @@ import (
 // This file chooses the calls that are reported at once and in order. If a large fleet reported
 // only its failures at once, scattered failures would look consecutive to the cluster. So each
 // client samples a random share of its calls, whether they succeed or fail. See "Sampling" in
-// docs/internals/mechanisms.md.
+// docs/internals/protocol.md.
 
 // isSampled decides about one call. draw is a random number from 0 to 1. Probes are always sampled,
 // and so are all calls if the node has named no share.

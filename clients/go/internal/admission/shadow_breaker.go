@@ -11,7 +11,7 @@ import (
 // from the cluster. Waiting a whole open period after each failed probe could keep this process
 // blocked for longer than an ordinary local breaker would. So a shadow breaker, which never decides
 // a call, tracks when such a breaker would probe. See "Shadow breaker" in
-// docs/internals/mechanisms.md.
+// docs/internals/protocol.md.
 
 // The pause after a failed probe, while this process has had too few failures to open a breaker.
 const shortPause = 5 * time.Second

@@ -13,7 +13,7 @@ import (
 // This file handles siblings: the calls that begin together with a probe. They are normally
 // rejected. But a program that cancels all its calls when one fails then cancels each probe, and
 // the circuit never closes. Once the gate has seen that happen, it makes siblings wait for the
-// probe. See "Siblings" in docs/internals/mechanisms.md.
+// probe. See "Siblings" in docs/internals/protocol.md.
 
 const (
 	// A cancellation within this time after the rejection of a sibling counts as caused by it.

@@ -7,7 +7,7 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// See "Siblings" in docs/internals/mechanisms.md.
+// See "Siblings" in docs/internals/protocol.md.
 
 func TestASiblingThatCannotWaitIsOverdueAtOnce(t *testing.T) {
 	g, probes := standaloneGate(), probes{siblingsWait: true}

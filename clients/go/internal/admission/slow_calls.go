@@ -8,7 +8,7 @@ import (
 )
 
 // This file counts a call at the moment when it becomes slow, because a call that hangs never ends.
-// Stalls delay that moment. See "Items" and "Stalls" in docs/internals/mechanisms.md.
+// Stalls delay that moment. See "Items" and "Stalls" in docs/internals/protocol.md.
 
 // timedCalls are the running calls that can still become slow. Their entries are used again, so a
 // call allocates nothing. A call that never ends gives up its entry when it becomes slow.

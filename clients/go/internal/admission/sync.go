@@ -9,7 +9,7 @@ import (
 
 // This file has the methods through which the background work connects a Gate with the cluster.
 // Outcomes leave through Take, and decisions arrive through OnView. See "Gates and views" and
-// "Sessions and streams" in docs/internals/mechanisms.md.
+// "Sessions and streams" in docs/internals/protocol.md.
 
 // Watched is the entry of the circuit in the request that opens a stream.
 func (g *Gate) Watched() base.WantedCircuit {

@@ -11,7 +11,7 @@ import (
 
 // This file has what a Gate remembers about an admitted call until its end. The circuit can change
 // in between, so the ticket has a grant with the generation that has admitted the call. See
-// "Decide" and "Stalls" in docs/internals/mechanisms.md.
+// "Decide" and "Stalls" in docs/internals/protocol.md.
 
 const (
 	// Less lost time than this excuses no timeout.

@@ -10,7 +10,7 @@ import (
 )
 
 // This file turns a node's message about a circuit into the form by which calls are decided. See
-// "Gates and views" in docs/internals/mechanisms.md.
+// "Gates and views" in docs/internals/protocol.md.
 
 // The generation of calls that are admitted without a view. The node takes its current one.
 const noGeneration = -1

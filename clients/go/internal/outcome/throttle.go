@@ -9,7 +9,7 @@ import (
 // This file detects a hanging dependency from cancellations alone. A cancelled call is not a
 // failure, but if all calls are cancelled after the same wait, that wait is probably the callers'
 // timeout. The throttle then admits only occasional calls until one gets an answer. See "Cancelled
-// calls" in docs/internals/mechanisms.md.
+// calls" in docs/internals/protocol.md.
 
 const (
 	// A call that is cancelled within this time has not waited for an answer.

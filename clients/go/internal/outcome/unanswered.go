@@ -8,7 +8,7 @@ import (
 )
 
 // This file counts the calls that get no answer, for the status of the circuit. See "Cancelled
-// calls" in docs/internals/mechanisms.md.
+// calls" in docs/internals/protocol.md.
 
 const (
 	// Regular reports closer together than this, as by a flush, say nothing about missing answers.

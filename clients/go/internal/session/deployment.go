@@ -7,7 +7,7 @@ import (
 )
 
 // This file has the session's part in registering a circuit. See "Registration" in
-// docs/internals/mechanisms.md.
+// docs/internals/protocol.md.
 
 // setProcessAge states the age of this process in each registration that follows the deployment. By
 // that age, the cluster tells newer processes from older ones. It runs before each attempt of a

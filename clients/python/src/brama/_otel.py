@@ -1,4 +1,4 @@
-"""Gives calls to OpenTelemetry: "OpenTelemetry" in docs/service/clients.md.
+"""Gives calls to OpenTelemetry: "OpenTelemetry" in docs/reference/clients.md.
 
 Only `Client(opentelemetry=True)` imports this module.
 """

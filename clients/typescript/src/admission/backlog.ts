@@ -1,7 +1,7 @@
 /**
  * Spreads out the retries of the calls that an adaptive circuit sheds. Each rejected call gets the
  * next free slot in an imaginary queue as its retry delay, so that the callers do not all return at
- * once. Times are in milliseconds. See "Shedding" in docs/internals/mechanisms.md.
+ * once. Times are in milliseconds. See "Shedding" in docs/internals/protocol.md.
  */
 
 import { between } from "../base/time.js";

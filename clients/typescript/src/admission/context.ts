@@ -1,6 +1,6 @@
 /**
  * What gates need from their client. They must not import the code that talks to the cluster. See
- * "Gates and views" in docs/internals/mechanisms.md.
+ * "Gates and views" in docs/internals/protocol.md.
  */
 
 import type { Clock } from "../base/clock.js";

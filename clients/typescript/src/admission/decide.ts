@@ -1,6 +1,6 @@
 /**
  * Admits or rejects one call, and lets it wait if the decision needs that. Times are in
- * milliseconds. See "Decide" in docs/internals/mechanisms.md.
+ * milliseconds. See "Decide" in docs/internals/protocol.md.
  *
  * `new Ticket(0, ...)` admits a call with generation 0, which counts only in the totals.
  */

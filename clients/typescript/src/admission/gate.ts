@@ -2,7 +2,7 @@
  * A gate is everything that this process knows about one circuit, so that calls are decided without
  * a request to the cluster. It ties the other modules of this folder together: calls tell it how
  * they have ended, and the background tasks tell it what the nodes say. See "Gates and views" in
- * docs/internals/mechanisms.md.
+ * docs/internals/protocol.md.
  */
 
 import type { State } from "../base/errors.js";

@@ -2,7 +2,7 @@
  * Lets an operator's forced mode reach a client while the cluster has no quorum. A node without a
  * quorum can be out of date, so the client only remembers the newest view that such nodes have
  * sent, and obeys its mode once it has found no node with a quorum. See "Last known mode" in
- * docs/internals/mechanisms.md.
+ * docs/internals/protocol.md.
  */
 
 import type { View } from "./view.js";

@@ -1,6 +1,6 @@
 /**
  * Counts and limits the running calls of an adaptive circuit. Times are in milliseconds. See
- * "Limit" in docs/internals/mechanisms.md.
+ * "Limit" in docs/internals/protocol.md.
  */
 
 import { soon } from "../base/time.js";

@@ -1,6 +1,6 @@
 /**
  * Tells whether a call is made inside a running call of the same circuit. See "Limit" and "Probes"
- * in docs/internals/mechanisms.md.
+ * in docs/internals/protocol.md.
  *
  * An `AsyncLocalStorage` carries the tickets of the outer calls to all code that they start.
  */

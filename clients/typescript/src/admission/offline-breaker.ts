@@ -1,6 +1,6 @@
 /**
  * The state of the breaker that decides while the cluster cannot. `decide.ts` admits calls by it,
- * and the recorder opens and closes it. See "Offline breaker" in docs/internals/mechanisms.md.
+ * and the recorder opens and closes it. See "Offline breaker" in docs/internals/protocol.md.
  */
 
 import type { State } from "../base/errors.js";

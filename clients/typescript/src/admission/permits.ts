@@ -1,7 +1,7 @@
 /**
  * While a circuit is half-open, the cluster hands out permits so that only a few calls of the whole
  * fleet probe the dependency. This module keeps such a permit until a call takes it. See "Probes"
- * in docs/internals/mechanisms.md.
+ * in docs/internals/protocol.md.
  *
  * A grant is a positive answer of the cluster, stored as a ticket. It has no permit if the call may
  * run as an ordinary one, for example because the circuit has closed in the meantime.

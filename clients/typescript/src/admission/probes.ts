@@ -4,7 +4,7 @@
  * calls when one fails then cancels each probe, and the circuit never closes. Once this module has
  * seen that happen, it makes siblings wait for the probe.
  *
- * Times are in milliseconds. See "Probes" and "Siblings" in docs/internals/mechanisms.md.
+ * Times are in milliseconds. See "Probes" and "Siblings" in docs/internals/protocol.md.
  */
 
 import type { Clock } from "../base/clock.js";

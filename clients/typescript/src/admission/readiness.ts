@@ -1,7 +1,7 @@
 /**
  * Tells a consumer of a queue how long to pause before it fetches its next job, so that it does not
  * take jobs whose calls would be rejected. Times are in milliseconds. See "Readiness" in
- * docs/internals/mechanisms.md.
+ * docs/internals/protocol.md.
  */
 
 import { onAbort } from "../base/signals.js";

@@ -1,6 +1,6 @@
 /**
  * Says when the client registers a circuit, and whether calls wait for the answer. Times are in
- * milliseconds. See "Registration" in docs/internals/mechanisms.md.
+ * milliseconds. See "Registration" in docs/internals/protocol.md.
  */
 
 import type { State } from "../base/errors.js";

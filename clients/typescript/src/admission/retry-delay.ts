@@ -2,7 +2,7 @@
  * Computes how long a rejected caller should wait once the open period is over, but the circuit has
  * not closed yet. The delay grows while the probe runs, so that the other callers do not use up
  * their attempts in the meantime. Times are in milliseconds. See "Retry delay" in
- * docs/internals/mechanisms.md.
+ * docs/internals/protocol.md.
  */
 
 import { between } from "../base/time.js";

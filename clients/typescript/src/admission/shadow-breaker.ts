@@ -6,7 +6,7 @@
  *
  * So the client simulates that ordinary breaker. The simulation never admits or rejects a call. It
  * only answers when such a breaker would probe next. Times are in milliseconds. See "Shadow
- * breaker" in docs/internals/mechanisms.md.
+ * breaker" in docs/internals/protocol.md.
  */
 
 import type { OfflineRules } from "./view.js";

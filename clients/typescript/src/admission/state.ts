@@ -1,6 +1,6 @@
 /**
  * Tracks what currently decides about a circuit's calls: the cluster's view, a hold, or the offline
- * breaker. See "Hold", "Suspension" and "Offline breaker" in docs/internals/mechanisms.md.
+ * breaker. See "Hold", "Suspension" and "Offline breaker" in docs/internals/protocol.md.
  *
  * It also notifies the program's observers, which expect the three states of a classic breaker.
  * While an adaptive circuit blocks calls (a "stop"), they are told "open". A program might then

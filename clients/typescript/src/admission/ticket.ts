@@ -2,7 +2,7 @@
  * A ticket is what the client remembers about an admitted call until it ends. The circuit can
  * change in between, so the ticket records the generation under which the call was admitted. It
  * also decides whether nested calls share that admission. See "Decide" and "Limit" in
- * docs/internals/mechanisms.md.
+ * docs/internals/protocol.md.
  */
 
 import type { Measurement } from "../base/hooks.js";

@@ -1,6 +1,6 @@
 /**
  * Counts the calls that get no answer, for the status of the circuit. Times are in milliseconds.
- * See "Cancelled calls" in docs/internals/mechanisms.md.
+ * See "Cancelled calls" in docs/internals/protocol.md.
  */
 
 import type * as wire from "../base/wire.js";

@@ -1,6 +1,6 @@
 /**
  * Turns a node's message about a circuit into the form by which calls are decided. See "Gates and
- * views" in docs/internals/mechanisms.md.
+ * views" in docs/internals/protocol.md.
  *
  * Durations and times are in milliseconds. A time that never comes, and a threshold that is off,
  * are usually `Infinity`.

@@ -27,7 +27,7 @@ export class ConfigError extends BramaError {
 /** How a circuit is doing, whatever its policy is. Open, half-open and stopped are all `down`. */
 export type Condition = "healthy" | "failing" | "limited" | "down" | "forced";
 
-/** What has stopped a call: see docs/operate/rejected.md. */
+/** What has stopped a call: see docs/operate/troubleshooting.md. */
 export type RejectionCause =
   "open" | "half_open" | "forced" | "suspended" | "shedding" | "ramp" | "hold" | "offline" | "unanswered";
 

@@ -4,7 +4,7 @@ import { checkNumber, ConfigError, refuseUnknown } from "./errors.js";
 import type * as wire from "./wire.js";
 
 /**
- * The options of docs/concepts/policies.md. Those that are undefined are inherited from the
+ * The options of docs/reference/policies.md. Those that are undefined are inherited from the
  * cluster. Times are in milliseconds, and shares from 0 to 1. The cluster checks the exact limits.
  */
 export interface Policy {

@@ -197,7 +197,7 @@ impl<'a> ProfileChange<'a> {
                 _ => {
                     let text = format!("--clear {name}: profiles have no such option");
                     return Err(CommandError::usage(text).with_hint(
-                        "docs/concepts/policies.md has the names of all options, such as max_attempts; others are base and bindings",
+                        "docs/reference/policies.md has the names of all options, such as max_attempts; others are base and bindings",
                     ));
                 }
             }

@@ -2,7 +2,7 @@
 //!
 //! With equal delays, the rejected jobs would return together and be rejected again. So they get
 //! delays as if they stood in a queue, of which only the end is stored. See "Shedding" in
-//! docs/internals/mechanisms.md.
+//! docs/internals/protocol.md.
 
 use std::time::{Duration, Instant};
 

@@ -3,7 +3,7 @@
 //! Most calls are decided from memory, by [`Gate::try_decide`]. The others use [`Gate::poll`],
 //! which does no I/O: it tells the caller to wait or to send a request.
 //!
-//! See "Decide" in docs/internals/mechanisms.md.
+//! See "Decide" in docs/internals/protocol.md.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

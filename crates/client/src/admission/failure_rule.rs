@@ -1,5 +1,5 @@
 //! Finds the rule of the policy that counts a failure. An item has the failures of one rule.
-//! See "Items" in docs/internals/mechanisms.md.
+//! See "Items" in docs/internals/protocol.md.
 
 use brama_core::Name;
 use brama_core::report::Summary;

@@ -2,7 +2,7 @@
 //!
 //! This module has its fields and simple queries. The neighbouring modules add the methods that
 //! apply the cluster's views, decide about calls and record their outcomes. See "Gates and views"
-//! in docs/internals/mechanisms.md.
+//! in docs/internals/protocol.md.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

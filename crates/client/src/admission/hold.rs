@@ -3,7 +3,7 @@
 //! Only the cluster opens a circuit, and a report takes a round trip, in which a busy process could
 //! send thousands of calls to a dead dependency. The wait is called a hold. The fake cluster asks
 //! for no holds, so that a program's tests can predict the number of calls. See "Hold" in
-//! docs/internals/mechanisms.md.
+//! docs/internals/protocol.md.
 
 use std::sync::Arc;
 use std::time::Instant;

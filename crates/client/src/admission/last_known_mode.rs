@@ -2,7 +2,7 @@
 //!
 //! The client ignores the views of a node without a quorum, because they can be far out of date. A
 //! mode is an operator's order and rarely changes, so the offline breaker still obeys the last
-//! known one. See "Last known mode" in docs/internals/mechanisms.md.
+//! known one. See "Last known mode" in docs/internals/protocol.md.
 
 use std::time::Instant;
 

@@ -4,7 +4,7 @@
 //! Measuring a call needs the circuit's lock and the clock. That cost matters only for very quick
 //! calls, whose dependency is not overloaded. So while there is no limit, several such calls in a
 //! row send the circuit back to the fast path until the next report. See "Limit" in
-//! docs/internals/mechanisms.md.
+//! docs/internals/protocol.md.
 
 use std::time::{Duration, Instant};
 

@@ -4,7 +4,7 @@
 //! rules of the policy. It reaches the last known state by replaying failures and openings. The
 //! machine has a clock of its own, which advances with that of the client.
 //!
-//! See "Offline breaker" in docs/internals/mechanisms.md.
+//! See "Offline breaker" in docs/internals/protocol.md.
 
 pub(super) mod policy;
 

@@ -2,7 +2,7 @@
 //!
 //! An item sums up consecutive outcomes. A new one begins wherever the cluster must tell outcomes
 //! apart to decide as if it had received them one by one. The queue is bounded, so a long outage of
-//! the cluster cannot fill the memory. See "Items" in docs/internals/mechanisms.md.
+//! the cluster cannot fill the memory. See "Items" in docs/internals/protocol.md.
 
 pub(crate) mod item_details;
 pub(super) mod pending_item;

@@ -3,7 +3,7 @@
 //! The client recognizes a call inside a probe only on the probe's task. If a probe fails because a
 //! call on another task was rejected, all calls pass while a probe runs, until the state changes.
 //!
-//! See "Probes" and "Siblings" in docs/internals/mechanisms.md.
+//! See "Probes" and "Siblings" in docs/internals/protocol.md.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
 //! Says how long a consumer of a queue should pause before its next call. See "Readiness" in
-//! docs/internals/mechanisms.md.
+//! docs/internals/protocol.md.
 
 use std::time::{Duration, Instant};
 

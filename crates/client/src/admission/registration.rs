@@ -4,7 +4,7 @@
 //! `#[circuit_breaker]` sends no request. It only *offers* a registration, which the client sends
 //! when the circuit is missing, or to declare the policy.
 //!
-//! See "Registration" in docs/internals/mechanisms.md.
+//! See "Registration" in docs/internals/protocol.md.
 
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};

@@ -2,7 +2,7 @@
 //!
 //! Jobs that obey `retry_after` all return when the open period ends, but only one of them can be
 //! the probe. The delay for the others grows while the probe runs, so that they do not use up their
-//! attempts. See "Retry delay" in docs/internals/mechanisms.md.
+//! attempts. See "Retry delay" in docs/internals/protocol.md.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};

@@ -3,7 +3,7 @@
 //! A view can ask for a `short` interval for its circuit. `pace` is the longer interval that the
 //! node of a large fleet asks for, or 0.
 //!
-//! See "When to report" in docs/internals/mechanisms.md.
+//! See "When to report" in docs/internals/protocol.md.
 
 use std::time::{Duration, Instant};
 

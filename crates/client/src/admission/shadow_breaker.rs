@@ -3,7 +3,7 @@
 //! The offline breaker can start open because the fleet's circuit was open. If a failed probe then
 //! blocked calls for a whole open period, the process could recover much later than with a breaker
 //! of its own. So the next probe comes when this model would admit one. The model itself never
-//! rejects a call. See "Shadow breaker" in docs/internals/mechanisms.md.
+//! rejects a call. See "Shadow breaker" in docs/internals/protocol.md.
 
 use std::time::{Duration, Instant};
 

@@ -3,7 +3,7 @@
 //! A task group such as `try_join!` cancels all its calls when one is rejected. That cancels the
 //! probe too, so the circuit would never close. Most programs want their rejections at once, so
 //! these calls, the probe's siblings, wait only after the client has seen such a cancellation. See
-//! "Siblings" in docs/internals/mechanisms.md.
+//! "Siblings" in docs/internals/protocol.md.
 
 use std::time::{Duration, Instant};
 

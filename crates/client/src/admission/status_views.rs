@@ -3,7 +3,7 @@
 //!
 //! The client can then obey a change without waiting for its stream. [`brama_proto::view`] builds
 //! these views with the same code as a node of a small fleet. See "Gates and views" in
-//! docs/internals/mechanisms.md.
+//! docs/internals/protocol.md.
 
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //!
 //! [`Test`] is one circuit with a clock that the test moves. The test plays both the program and
 //! the cluster. The two numbers of `closed` and `status` are the generation and the revision.
-//! docs/internals/mechanisms.md has the terms.
+//! docs/internals/protocol.md has the terms.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

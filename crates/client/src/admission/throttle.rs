@@ -3,7 +3,7 @@
 //! If the program's timeout is outside the guarded call, the client sees a hang only as calls that
 //! are all cancelled after the same wait. Cancellations never count against the dependency, so the
 //! circuit stays closed, and only this throttle keeps calls from piling up. See "Cancelled calls"
-//! in docs/internals/mechanisms.md.
+//! in docs/internals/protocol.md.
 
 use std::time::{Duration, Instant};
 

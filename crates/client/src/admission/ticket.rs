@@ -2,7 +2,7 @@
 //!
 //! A call can count as slow while it still runs. A timeout is ignored if the client's own wait or a
 //! process pause used up too much of the call's time, because that says nothing about the
-//! dependency. See "Decide" and "Stalls" in docs/internals/mechanisms.md.
+//! dependency. See "Decide" and "Stalls" in docs/internals/protocol.md.
 
 mod stream;
 

@@ -2,7 +2,7 @@
 //!
 //! They do not count as failures, but they can be the only sign of a hang. So they feed the
 //! [throttle](super::throttle), and the cluster gets their number for the circuit's status. See
-//! "Cancelled calls" in docs/internals/mechanisms.md.
+//! "Cancelled calls" in docs/internals/protocol.md.
 
 use std::time::{Duration, Instant};
 

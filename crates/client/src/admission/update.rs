@@ -1,5 +1,5 @@
 //! Applies the views that the cluster sends, and switches to the offline breaker and back.
-//! See "Gates and views" and "Suspension" in docs/internals/mechanisms.md.
+//! See "Gates and views" and "Suspension" in docs/internals/protocol.md.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

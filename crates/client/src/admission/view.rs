@@ -3,7 +3,7 @@
 //!
 //! [`View`] is the message as it arrives. [`CachedView`] is the form from which calls are decided,
 //! with durations converted to local deadlines. See "Gates and views" in
-//! docs/internals/mechanisms.md.
+//! docs/internals/protocol.md.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

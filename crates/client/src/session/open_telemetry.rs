@@ -1,5 +1,5 @@
 //! Exports the calls of a client through the API of OpenTelemetry. All clients use the names of
-//! "OpenTelemetry" in docs/service/clients.md.
+//! "OpenTelemetry" in docs/reference/clients.md.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The snippets of docs/service/rust.md are part of the examples or of this file, so they compile.
+//! The snippets of crates/client/README.md are in the examples or in this file, so they compile.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use brama_client::{
 };
 
 const GUIDE: &str = concat!(
-    include_str!("../../../../docs/service/rust.md"),
+    include_str!("../../README.md"),
     include_str!("../../REFERENCE.md")
 );
 const PROGRAMS: [&str; 8] = [

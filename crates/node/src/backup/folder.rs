@@ -135,7 +135,7 @@ pub(crate) async fn found_without_data(config: &Config) -> Option<String> {
                 "the data directory is empty, but {folder} has backups of the cluster {name:?} ({count}), so no empty cluster is \
                  created. Stop one node, run one of these commands with its --config, and start it again. To continue from the \
                  newest backup: `brama restore {folder}`. To begin again with nothing: `brama restore --empty`. If a node still \
-                 has its data, see docs/operate/lost-majority.md instead"
+                 has its data, see docs/operate/backup.md instead"
             )),
             Err(error) => Some(format!(
                 "the data directory is empty, and backup.dir can have backups of an earlier cluster ({error}), so no empty \

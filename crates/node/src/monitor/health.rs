@@ -235,7 +235,7 @@ pub(crate) async fn advise_without_majority(replica: Replica, election_timeout: 
             tracing::warn!(
                 "this node still has no majority: start the other nodes with their data. If that data is lost, stop this \
                  node and create a new cluster from its data with `brama recover`, or from a backup with `brama restore` \
-                 (docs/operate/lost-majority.md)"
+                 (docs/operate/backup.md)"
             );
         }
     }

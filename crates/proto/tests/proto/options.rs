@@ -6,7 +6,7 @@ use brama_proto::convert::option_text;
 
 #[test]
 fn the_manual_has_every_option_with_its_default() {
-    let manual = include_str!("../../../../docs/concepts/policies.md").replace([' ', '`'], "");
+    let manual = include_str!("../../../../docs/reference/policies.md").replace([' ', '`'], "");
     let built_in = EffectivePolicy::default().all_values();
     for option in OPTIONS {
         let default = match (option.name, option.value(&built_in)) {
@@ -15,7 +15,7 @@ fn the_manual_has_every_option_with_its_default() {
             (_, value) => option_text(option.kind, value.unwrap(), |ms| format!("{}s", ms / 1000)),
         };
         let row = format!("\n|{}|{default}|", option.name);
-        assert!(manual.contains(&row), "docs/concepts/policies.md lacks {row}");
+        assert!(manual.contains(&row), "docs/reference/policies.md lacks {row}");
     }
 }
 

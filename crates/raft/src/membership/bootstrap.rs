@@ -401,7 +401,7 @@ pub(crate) fn lost_data_advice(node_id: u64, evidence: &str) -> String {
     format!(
         "{evidence}, but this node's data directory is new. A member that lost its data must not come back under its old id, \
          because it could vote twice: remove it (`brama cluster remove {node_id}`), give it a new id, and let it join (`cluster.join`). \
-         If a majority has lost its data, use `brama recover` or `brama restore` instead (docs/operate/lost-majority.md)"
+         If a majority has lost its data, use `brama recover` or `brama restore` instead (docs/operate/backup.md)"
     )
 }
 

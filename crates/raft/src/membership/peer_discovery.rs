@@ -152,7 +152,7 @@ impl PeerDiscovery {
             let advice = format!(
                 "this node has the data of cluster {old}, but cluster {new} serves at the addresses of its members. If `brama audit` \
                  there shows a restore or a recovery, this node is left over: stop it, set its data directory aside, and add it to \
-                 that cluster under a new id (docs/operate/replace-node.md)"
+                 that cluster under a new id (docs/operate/upgrade.md)"
             );
             tracing::error!("{advice}");
             *self.node.obstacle.lock() = Some(advice);

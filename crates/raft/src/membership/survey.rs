@@ -69,7 +69,7 @@ impl Survey {
                 let running: Vec<_> = running.iter().map(|id| format!("node {id}")).collect();
                 format!(
                     "a majority of cluster {cluster} is serving ({}), and a restore would lose its newer changes. Replace this \
-                     node instead: run `brama cluster remove {me}`, and let it join under a new id (docs/operate/replace-node.md). To \
+                     node instead: run `brama cluster remove {me}`, and let it join under a new id (docs/operate/upgrade.md). To \
                      go back to an earlier state on purpose, follow docs/operate/backup.md from its first step",
                     running.join(", ")
                 )

@@ -4,7 +4,7 @@ import re
 from collections.abc import Mapping
 from pathlib import Path
 
-TEXT = Path("docs/service/proxy.md").read_text("utf-8")
+TEXT = Path("docs/guide/proxy.md").read_text("utf-8")
 
 
 def example(language: str, containing: str = "") -> str:

@@ -12,7 +12,7 @@ use crate::findings::{Findings, Verdict};
 /// How many findings are shown for each guarantee; the rest is only counted.
 const SHOWN: usize = 50;
 
-/// The guarantees, as in docs/concepts/correctness.md.
+/// The guarantees, as in docs/concepts/guarantees.md.
 const GUARANTEES: [(&str, &str); 12] = [
     (
         "G1",

@@ -1,4 +1,4 @@
-"""Receivers of webhooks, which treat their messages as docs/operate/webhooks.md says."""
+"""Receivers of webhooks, which treat their messages as docs/operate/alerts.md says."""
 
 import json
 import threading

@@ -51,7 +51,7 @@ class Site:
             self._configure(node, re.sub(r"\[backup\].*?\n\n", "", node.config.read_text(), flags=re.S))
 
     def new_node(self) -> Node:
-        """Writes certificate and configuration, as in docs/operate/replace-node.md."""
+        """Writes certificate and configuration, as in docs/operate/upgrade.md."""
         node, folder = next(self._unused), self.folder
         self.run("cert", "node", node.id, "--cluster", "brama", "--host", HOST)
         join = json.dumps([f"{HOST}:{other.port + PEER_OFFSET}" for other in self.nodes])

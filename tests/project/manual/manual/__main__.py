@@ -52,7 +52,7 @@ def payment(owner: ExitStack, home: Path) -> None:
 
 def shared_circuit(owner: ExitStack, home: Path) -> None:
     port = reserve_for_nodes(owner, 3)
-    start, program, commands, sample = blocks("docs/start/demo.md", port, "Share a circuit")
+    start, program, commands, sample = blocks("docs/start/install.md", port, "Share a circuit")
     (home / "clients").symlink_to(PROJECT / "clients")
     (home / "checkout.py").write_text(program.text)
     (home / "target/debug").mkdir(parents=True)
@@ -116,7 +116,7 @@ def guide(owner: ExitStack, home: Path) -> None:
         read(page)
 
     terminal.run("brama register flags")
-    table = (PROJECT / "docs/guide/policy.md").read_text("utf-8")
+    table = (PROJECT / "docs/concepts/classic.md").read_text("utf-8")
     rows = re.findall(r"\| `(--[^`]+)` \|$", table, flags=re.M)
     assert rows
     for flags in rows:

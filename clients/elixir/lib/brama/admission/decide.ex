@@ -1,7 +1,7 @@
 defmodule Brama.Admission.Decide do
   @moduledoc false
   # Decides whether a call is admitted, is rejected, or waits. See "Decide" in
-  # docs/internals/mechanisms.md.
+  # docs/internals/protocol.md.
   #
   # This code runs in the circuit's process, for the callers that the gate cannot answer.
   # `enqueue/3` adds one to the queue, `serve/1` answers those that can be decided, and `waited/2`

@@ -2,7 +2,7 @@ defmodule Brama.Admission.Gate do
   @moduledoc false
   # What a circuit's process publishes in ETS: its decision, and counters for outcomes that can
   # wait. So most calls send no message to that process. See "Gates and views" in
-  # docs/internals/mechanisms.md.
+  # docs/internals/protocol.md.
   #
   # Each epoch (see `Brama.Admission.State.epoch/1`) has its own counter `successes`. When the epoch
   # ends, the process makes that counter negative, so a late caller sees that it has counted

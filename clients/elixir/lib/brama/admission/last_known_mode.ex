@@ -4,7 +4,7 @@ defmodule Brama.Admission.LastKnownMode do
   #
   # The views of such a node can be stale, so the client ignores them. But an operator's mode rarely
   # changes, and should still apply while the cluster is down. See "Last known mode" in
-  # docs/internals/mechanisms.md.
+  # docs/internals/protocol.md.
   #
   #   - `revision`: that of the newest such view, or `nil` if the circuit's own view is newer.
   #   - `obeyed`: the client has found no quorum. `mode` then applies, and `nil` lifts the view's.

@@ -1,7 +1,7 @@
 defmodule Brama.Admission.Load do
   @moduledoc false
   # Counts the running calls of an adaptive circuit, and applies its limit. See "Limit" in
-  # docs/internals/mechanisms.md.
+  # docs/internals/protocol.md.
   #
   # Callers change these atomics without a message:
   #   - `young` and `old`: the running calls of the current span and of the previous one.

@@ -1,7 +1,7 @@
 defmodule Brama.Admission.OfflineBreaker do
   @moduledoc false
   # The breaker that decides without the cluster, and always in a standalone client. See "Offline
-  # breaker" in docs/internals/mechanisms.md.
+  # breaker" in docs/internals/protocol.md.
   #
   # The fields:
   #   - `runs`: the failures in a row of each class in `rules.classes`. `failures` has the others.

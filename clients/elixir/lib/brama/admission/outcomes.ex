@@ -1,7 +1,7 @@
 defmodule Brama.Admission.Outcomes do
   @moduledoc false
   # Keeps the outcomes of one circuit until they are reported. See "Items" and "Sampling" in
-  # docs/internals/mechanisms.md.
+  # docs/internals/protocol.md.
   #
   # `items` has the newest first. One that began before `cutoff` counts in the totals only, so it
   # takes no further outcome. `period` has the calls since the last regular report. The `facts` of

@@ -1,7 +1,7 @@
 defmodule Brama.Admission.Permits do
   @moduledoc false
   # Asks the cluster for permits, and keeps a granted one until a call takes it. A circuit has at
-  # most one request in flight. See "Probes" in docs/internals/mechanisms.md.
+  # most one request in flight. See "Probes" in docs/internals/protocol.md.
 
   alias Brama.Outcome
   alias Brama.Admission.{Recorder, State}

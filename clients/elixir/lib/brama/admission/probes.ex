@@ -1,7 +1,7 @@
 defmodule Brama.Admission.Probes do
   @moduledoc false
   # Tracks the probes that run in this VM, and recognizes the calls inside them. See "Probes" in
-  # docs/internals/mechanisms.md.
+  # docs/internals/protocol.md.
 
   alias Brama.Permit
   alias Brama.Admission.State

@@ -3,7 +3,7 @@ defmodule Brama.Admission.Readiness do
   # Tells a queue consumer when to try its next call. Consumers read that from the gate.
   #
   # A consumer pauses while its calls would be rejected. Only a call can show that the dependency is
-  # back, so every pause ends by itself. See "Readiness" in docs/internals/mechanisms.md.
+  # back, so every pause ends by itself. See "Readiness" in docs/internals/protocol.md.
 
   alias Brama.Admission.{LastKnownMode, OfflineBreaker, State}
   alias Brama.Base.Clock

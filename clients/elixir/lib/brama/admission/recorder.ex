@@ -7,7 +7,7 @@ defmodule Brama.Admission.Recorder do
   #   - `OfflineRecorder` applies it to the offline breaker.
   #
   # They share this struct, which is `circuit.reports`. See "When to report" in
-  # docs/internals/mechanisms.md.
+  # docs/internals/protocol.md.
 
   alias Brama.Outcome
   alias Brama.Admission.{ClassRules, Events, Gate, Outcomes, Reasons, ShadowBreaker}

@@ -2,7 +2,7 @@ defmodule Brama.Admission.Registration do
   @moduledoc false
   # Registers a circuit with the cluster. The registration travels with each report, so this module
   # tracks whether the cluster has answered it, and which of the cluster's notes it has logged. See
-  # "Registration" in docs/internals/mechanisms.md.
+  # "Registration" in docs/internals/protocol.md.
 
   alias Brama.{Log, Policy}
   alias Brama.Admission.{Backup, State}

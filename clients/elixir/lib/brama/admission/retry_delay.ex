@@ -4,7 +4,7 @@ defmodule Brama.Admission.RetryDelay do
   #
   # Only one caller can be the probe. If the others retried at once, they would use up their
   # attempts while it runs, so the delay grows for as long as the rejections continue. See "Retry
-  # delay" in docs/internals/mechanisms.md.
+  # delay" in docs/internals/protocol.md.
   #
   # `since` is the first rejection, and `until` the latest time at which a call was told to retry.
 

@@ -4,7 +4,7 @@ defmodule Brama.Admission.Running do
   #
   # A probe must end even if its process is killed, and a call that hangs must count as slow. So the
   # circuit monitors probes, calls that can become slow, calls from `Brama.acquire/2`, and streams.
-  # For lost time, see "Stalls" in docs/internals/mechanisms.md.
+  # For lost time, see "Stalls" in docs/internals/protocol.md.
 
   alias Brama.{Outcome, Permit}
   alias Brama.Admission.{ClassRules, Decide, Gate, Load, Probes, Recorder, SlotOwner, State}

@@ -4,7 +4,7 @@ defmodule Brama.Admission.ShadowBreaker do
   #
   # The offline breaker can start open because of the cluster's state. Waiting a whole open period
   # after each failed probe could then be slower than a breaker that has seen only this VM's calls.
-  # The model never rejects a call. See "Shadow breaker" in docs/internals/mechanisms.md.
+  # The model never rejects a call. See "Shadow breaker" in docs/internals/protocol.md.
   #
   # `failures` have really failed, and `attempts` include the rejected calls that this breaker would
   # have admitted. `probe_at` is `nil` for never, which Elixir orders after all numbers.

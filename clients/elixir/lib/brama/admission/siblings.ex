@@ -5,7 +5,7 @@ defmodule Brama.Admission.Siblings do
   # A program that cancels a group of calls when one fails would cancel each probe as soon as a
   # sibling is rejected, and the circuit would never close. Once that is seen, siblings wait for
   # their probe. `Brama.Admission.Decide` queues and answers them. See "Siblings" in
-  # docs/internals/mechanisms.md.
+  # docs/internals/protocol.md.
 
   alias Brama.Permit
   alias Brama.Admission.{Decide, Probes, State}

@@ -2,7 +2,7 @@ defmodule Brama.Admission.SlotOwner do
   @moduledoc false
   # Finds the guarded call inside which a nested call of the same circuit runs: its *slot owner*.
   # The two share one slot of the concurrency limit, so that an admitted call is not rejected
-  # halfway. See "Limit" in docs/internals/mechanisms.md.
+  # halfway. See "Limit" in docs/internals/protocol.md.
   #
   # An outer call can last for hours, and its inner calls must not escape the limit for so long. So
   # failed inner calls end the sharing, and so does a new generation. The ETS table has a row for

@@ -1,7 +1,7 @@
 defmodule Brama.Admission.State do
   @moduledoc false
   # The state of a circuit's process: all that this VM knows about the circuit, and who decides
-  # about its calls. See "Gates and views" and "Offline breaker" in docs/internals/mechanisms.md.
+  # about its calls. See "Gates and views" and "Offline breaker" in docs/internals/protocol.md.
   #
   # `decision/1` says how calls are decided now. The functions after it handle the passing of time,
   # the messages of the cluster, and the offline breaker.

@@ -5,7 +5,7 @@ defmodule Brama.Admission.Throttle do
   #
   # The client sees such a timeout only as a cancellation, which never counts as a failure. If all
   # calls are cancelled after the same wait, it lets about one run at a time, until one gets an
-  # answer. See "Cancelled calls" in docs/internals/mechanisms.md.
+  # answer. See "Cancelled calls" in docs/internals/protocol.md.
   #
   # `waits` has the shortest and the longest wait of the run. `last` says when the last call that
   # has counted began and ended. `admitted_at` is set while the last admitted call runs.

@@ -4,7 +4,7 @@ defmodule Brama.Admission.Unanswered do
   # milliseconds.
   #
   # These do not count as failures, but the cluster shows them in the circuit's status. See
-  # "Cancelled calls" in docs/internals/mechanisms.md.
+  # "Cancelled calls" in docs/internals/protocol.md.
   #
   # `cancelled` counts since the last answer. `answer?` says that a call was answered since the last
   # check, and `calls?` that calls waited at that check. `reported` is `{counts, time}`.

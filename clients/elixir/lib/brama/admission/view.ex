@@ -1,7 +1,7 @@
 defmodule Brama.Admission.View do
   @moduledoc false
   # What the cluster tells this client to do with a circuit. See "Gates and views" in
-  # docs/internals/mechanisms.md.
+  # docs/internals/protocol.md.
   #
   # Times are those of `Brama.Base.Clock`. The empty struct stands for a view that has not arrived.
   # In most fields, `nil` means that the feature is off.

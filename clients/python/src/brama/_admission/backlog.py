@@ -1,7 +1,7 @@
 """Spreads out the retries of calls that load shedding rejects.
 
 Each call is told a time behind those that were rejected before it, so they do not all return at
-once. See "Shedding" in docs/internals/mechanisms.md. Needs the client's lock.
+once. See "Shedding" in docs/internals/protocol.md. Needs the client's lock.
 """
 
 from math import inf

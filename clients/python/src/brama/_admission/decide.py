@@ -1,6 +1,6 @@
 """Admits or rejects one call, or says how long it must wait for that decision.
 
-See "Decide" in docs/internals/mechanisms.md. `decide` and `reject_again` take the client's lock,
+See "Decide" in docs/internals/protocol.md. `decide` and `reject_again` take the client's lock,
 and the other functions need it.
 """
 

@@ -1,6 +1,6 @@
 """Groups the failures of one item by their class and facts.
 
-See "Items" in docs/internals/mechanisms.md.
+See "Items" in docs/internals/protocol.md.
 """
 
 from typing import NamedTuple

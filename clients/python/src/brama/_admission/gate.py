@@ -1,6 +1,6 @@
 """All that one process knows about one circuit.
 
-See "Gates and views" in docs/internals/mechanisms.md.
+See "Gates and views" in docs/internals/protocol.md.
 
 Most calls change no decision, and take shortcuts: the ticket in `fast` skips `decide`, a quiet
 success only increments a counter, and a `Streak` stores the calls after a failure. All other

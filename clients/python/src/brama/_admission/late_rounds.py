@@ -1,6 +1,6 @@
 """Counts the probes that are cancelled long after the rejection of a sibling.
 
-See "Siblings" in docs/internals/mechanisms.md. Probes that run together count as one round: the
+See "Siblings" in docs/internals/protocol.md. Probes that run together count as one round: the
 first late cancellation raises `current`, and the others then have an old number.
 """
 

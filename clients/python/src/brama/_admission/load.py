@@ -1,6 +1,6 @@
 """Counts and limits the running calls of an adaptive circuit.
 
-See "Limit" in docs/internals/mechanisms.md. Only the calls of the current cohort (`young`) and of
+See "Limit" in docs/internals/protocol.md. Only the calls of the current cohort (`young`) and of
 the previous one (`old`) take slots.
 """
 

@@ -1,6 +1,6 @@
 """The state of the breaker that decides while the cluster cannot.
 
-See "Offline breaker" in docs/internals/mechanisms.md. `decide.py` admits calls by it, and
+See "Offline breaker" in docs/internals/protocol.md. `decide.py` admits calls by it, and
 the package `recorder` opens and closes it.
 """
 

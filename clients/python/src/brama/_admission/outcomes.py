@@ -1,6 +1,6 @@
 """Sums up outcomes into items, the entries of a report.
 
-See "Items" and "Sampling" in docs/internals/mechanisms.md. The `order` of an item is run-length
+See "Items" and "Sampling" in docs/internals/protocol.md. The `order` of an item is run-length
 encoded: each number is 4 times the length of a run, plus 1 for failures or 2 for slow calls.
 """
 

@@ -1,7 +1,7 @@
 """Keeps the cluster's permission to probe a half-open circuit until a call uses it.
 
 If the circuit has closed meanwhile, the grant has no permit, and the call runs as an ordinary one.
-See "Probes" in docs/internals/mechanisms.md. Needs the client's lock.
+See "Probes" in docs/internals/protocol.md. Needs the client's lock.
 """
 
 from math import inf

@@ -2,7 +2,7 @@
 
 Such a call is a sibling. A program that cancels a group of calls when one fails would cancel each
 probe as soon as a sibling is rejected, and the circuit would never close. Once that is seen,
-siblings wait for their probe. See "Probes" and "Siblings" in docs/internals/mechanisms.md.
+siblings wait for their probe. See "Probes" and "Siblings" in docs/internals/protocol.md.
 
 A call that a probe makes in another thread can go unrecognized. Once its rejection has failed a
 probe, all calls pass while a probe runs.

@@ -1,7 +1,7 @@
 """Tells a queue consumer when to try its next call.
 
 A consumer pauses while its calls would be rejected. Only a call can show that the dependency is
-back, so every pause ends by itself. See "Readiness" in docs/internals/mechanisms.md. Needs the
+back, so every pause ends by itself. See "Readiness" in docs/internals/protocol.md. Needs the
 client's lock.
 """
 

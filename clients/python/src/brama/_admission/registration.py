@@ -1,6 +1,6 @@
 """Says when the client registers a circuit, and whether calls wait for the answer.
 
-See "Registration" in docs/internals/mechanisms.md. By the revision `seen`, the cluster tells
+See "Registration" in docs/internals/protocol.md. By the revision `seen`, the cluster tells
 whether somebody has unregistered the circuit since. Needs the client's lock.
 """
 

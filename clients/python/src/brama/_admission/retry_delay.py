@@ -2,7 +2,7 @@
 
 Only one caller can be the probe. If the others retried at once, they would use up their attempts
 while it runs, so the delay grows for as long as the rejections continue. See "Retry delay" in
-docs/internals/mechanisms.md. Needs the client's lock.
+docs/internals/protocol.md. Needs the client's lock.
 """
 
 from math import inf

@@ -2,7 +2,7 @@
 
 The offline breaker can start open because of the cluster's state. Waiting a whole open period after
 each failed probe could then be slower than a breaker that has seen only this process's calls. The
-model never rejects a call. See "Shadow breaker" in docs/internals/mechanisms.md.
+model never rejects a call. See "Shadow breaker" in docs/internals/protocol.md.
 """
 
 from math import inf

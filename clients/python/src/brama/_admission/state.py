@@ -2,7 +2,7 @@
 
 Normally that is the cluster's view. A hold, the offline breaker, or the last known mode from a node
 without a quorum can take its place. See "Offline breaker" and "Last known mode" in
-docs/internals/mechanisms.md. Needs the client's lock.
+docs/internals/protocol.md. Needs the client's lock.
 """
 
 from dataclasses import dataclass

@@ -2,7 +2,7 @@
 
 The client sees such a timeout only as a cancellation, which never counts as a failure. If all calls
 are cancelled after the same wait, it lets about one run at a time, until one gets an answer. See
-"Cancelled calls" in docs/internals/mechanisms.md. Needs the client's lock.
+"Cancelled calls" in docs/internals/protocol.md. Needs the client's lock.
 """
 
 from math import inf

@@ -1,6 +1,6 @@
 """What a circuit knows about one call, from its request for admission to its end.
 
-See "Decide" and "Stalls" in docs/internals/mechanisms.md.
+See "Decide" and "Stalls" in docs/internals/protocol.md.
 """
 
 from dataclasses import dataclass

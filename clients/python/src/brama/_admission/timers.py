@@ -1,7 +1,7 @@
 """Counts the calls of one circuit that become slow or time out while they still run.
 
 A call that hangs would otherwise never count. `fail_at` is for code that the client cannot
-interrupt. A stall delays both times: see "Stalls" in docs/internals/mechanisms.md.
+interrupt. A stall delays both times: see "Stalls" in docs/internals/protocol.md.
 
 A background thread runs `check_all` when the work queue says so. All methods but `add` and
 `move` need the client's lock.

@@ -1,7 +1,7 @@
 """Counts the calls that are cancelled or still running while none gets an answer.
 
 These do not count as failures, but the cluster shows them in the circuit's status. See "Cancelled
-calls" in docs/internals/mechanisms.md. `take` needs the client's lock.
+calls" in docs/internals/protocol.md. `take` needs the client's lock.
 """
 
 from collections import deque

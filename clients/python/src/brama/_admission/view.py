@@ -1,6 +1,6 @@
 """What the cluster tells this client to do with a circuit.
 
-See "Gates and views" in docs/internals/mechanisms.md. Durations are in seconds, and times are those
+See "Gates and views" in docs/internals/protocol.md. Durations are in seconds, and times are those
 of the client's clock. A time that never comes, and a threshold that is off, are infinity.
 """
 

@@ -19,7 +19,7 @@ _NUMBERS = {
     "sqlite3": frozenset(code + 256 * extension for code in tables.SQLITE for extension in range(32)),
     "pymongo": frozenset(tables.MONGODB),
 }
-# The types of docs/reference/meanings.md whose texts can have a value or a key.
+# The types of docs/reference/errors.md whose texts can have a value or a key.
 _QUOTING_TYPES = {
     *(
         f"{module}.{name}"

@@ -2,7 +2,7 @@
  * Counts the consecutive failures of this process. When they reach the policy's threshold, the
  * client reports them at once and begins a hold: new calls wait for the cluster's answer, so that
  * no more of them reach the dependency than with a local breaker. Without the cluster, they open
- * the offline breaker instead. See "Hold" in docs/internals/mechanisms.md.
+ * the offline breaker instead. See "Hold" in docs/internals/protocol.md.
  */
 
 import type { Failure } from "../../outcome/failure.js";

@@ -1,7 +1,7 @@
 /**
  * Counts the failures of one report item by their class and their facts, such as a status or an
  * error code. The cluster uses these counts to tell client errors from an outage. See "Items" in
- * docs/internals/mechanisms.md.
+ * docs/internals/protocol.md.
  */
 
 import type * as wire from "../../base/wire.js";

@@ -2,7 +2,7 @@
  * Counts the outcomes of calls for the offline breaker, which decides while the cluster cannot: its
  * probes close or reopen it, and a failure rate can open it. The shadow breaker gets every outcome,
  * so that it is up to date when the client goes offline. See "Offline breaker" in
- * docs/internals/mechanisms.md.
+ * docs/internals/protocol.md.
  */
 
 import type { Failure } from "../../outcome/failure.js";

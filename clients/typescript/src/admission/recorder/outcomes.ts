@@ -1,7 +1,7 @@
 /**
  * Sums calls up in items, the units of a report, so that a report stays small however many calls it
  * covers. An item keeps enough about the order of its calls that the cluster decides as if it had
- * got them one by one. See "Items" in docs/internals/mechanisms.md.
+ * got them one by one. See "Items" in docs/internals/protocol.md.
  */
 
 import type * as wire from "../../base/wire.js";

@@ -1,6 +1,6 @@
 /**
  * Brings the regular report forward when this process's own calls reach the failure rate. See "When
- * to report" in docs/internals/mechanisms.md.
+ * to report" in docs/internals/protocol.md.
  */
 
 import { later, now as clock } from "../../base/time.js";

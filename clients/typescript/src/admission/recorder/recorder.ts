@@ -2,7 +2,7 @@
  * Takes the outcome of each finished call, and routes it to the other modules of this folder:
  * `sampler.ts` chooses whether it is reported at once, `report-buffer.ts` keeps it for its report,
  * and `consecutive-failures.ts`, `rate-alarm.ts` and `offline-recorder.ts` act on the failures of
- * this process. Times are in milliseconds. See "When to report" in docs/internals/mechanisms.md.
+ * this process. Times are in milliseconds. See "When to report" in docs/internals/protocol.md.
  */
 
 import type { Outcome } from "../../base/hooks.js";

@@ -2,7 +2,7 @@
  * Keeps the outcomes of one circuit until the next report takes them. A new item begins only where
  * the cluster must tell outcomes apart. An item that has waited too long must not open the circuit
  * any more, so it is merged into one that counts only in the statistics. See "Items" in
- * docs/internals/mechanisms.md.
+ * docs/internals/protocol.md.
  */
 
 import type * as wire from "../../base/wire.js";

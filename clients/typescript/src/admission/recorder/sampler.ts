@@ -2,7 +2,7 @@
  * Chooses the calls that are reported at once and in order. If a large fleet reported only its
  * failures at once, scattered failures would look consecutive to the cluster. So each client
  * samples a random share of its calls, whether they succeed or fail. See "Sampling" in
- * docs/internals/mechanisms.md.
+ * docs/internals/protocol.md.
  */
 
 import type { Ticket } from "../ticket.js";

@@ -1,6 +1,6 @@
 /**
  * Counts a call at the moment when it becomes slow, because a call that hangs never ends. Stalls
- * delay that moment. See "Items" and "Stalls" in docs/internals/mechanisms.md.
+ * delay that moment. See "Items" and "Stalls" in docs/internals/protocol.md.
  */
 
 import type { Clock } from "../../base/clock.js";

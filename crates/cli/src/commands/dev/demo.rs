@@ -115,7 +115,7 @@ impl Load {
 }
 
 impl Fault {
-    /// The policy that docs/concepts/policies.md recommends for such a dependency.
+    /// The policy that docs/reference/policies.md recommends for such a dependency.
     fn policy(self) -> Policy {
         let policy = Policy::new().expiry(EXPIRY);
         match self {

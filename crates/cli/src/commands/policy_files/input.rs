@@ -64,7 +64,7 @@ pub(super) fn read(arguments: &[PathBuf], size: Size) -> Result<(PolicyFiles, Ve
             }
             let more = if found.has_more { "more than " } else { "" };
             CommandError::silent(ExitCode::Usage).with_hint(format!(
-                "{more}{}; nothing was changed. docs/operate/policy-files.md describes the format",
+                "{more}{}; nothing was changed. docs/operate/circuits.md describes the format",
                 count(found.errors.len() as u64, "error")
             ))
         })

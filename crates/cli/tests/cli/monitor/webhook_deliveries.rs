@@ -47,7 +47,7 @@ fn changes(receiver: &Receiver) -> Vec<Value> {
     changes.cloned().collect()
 }
 
-/// The identifiers of the open incidents, as docs/operate/webhooks.md keeps them.
+/// The identifiers of the open incidents, as docs/operate/alerts.md keeps them.
 fn open_incidents(receiver: &Receiver) -> Vec<String> {
     let mut open = BTreeSet::new();
     for message in receiver.accepted() {

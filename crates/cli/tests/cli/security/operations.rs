@@ -1,4 +1,4 @@
-//! The pages of docs/operate/operations.md, as they are written, in a cluster with security.
+//! The pages of docs/operate/deploy.md, as they are written, in a cluster with security.
 
 use std::os::unix::fs::PermissionsExt as _;
 

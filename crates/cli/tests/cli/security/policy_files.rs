@@ -1,4 +1,4 @@
-//! The commands of `docs/operate/policy-files.md`, with tokens for one scope.
+//! The commands of `docs/operate/circuits.md`, with tokens for one scope.
 
 use crate::security::site::{Site, all_blocks, blocks};
 

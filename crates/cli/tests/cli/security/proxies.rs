@@ -1,4 +1,4 @@
-//! Clients behind nginx and HAProxy, with the configurations in docs/operate/proxies.md.
+//! Clients behind nginx and HAProxy, with the configurations in docs/operate/security.md.
 
 use std::time::Duration;
 

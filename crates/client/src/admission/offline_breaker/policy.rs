@@ -1,5 +1,5 @@
 //! Adapts a fleet's policy for the state machine of one process, which has no other reporters, no
-//! controller and no defaults. See "Offline breaker" in docs/internals/mechanisms.md.
+//! controller and no defaults. See "Offline breaker" in docs/internals/protocol.md.
 
 use brama_core::FeatureLevel;
 use brama_core::limits::MAX_EXPIRY_MS;

@@ -3,7 +3,7 @@
 //! An order is a list of runs. Each is encoded as 4 times its length, plus 1 if its calls have
 //! failed.
 //!
-//! See "Items" in docs/internals/mechanisms.md.
+//! See "Items" in docs/internals/protocol.md.
 
 use brama_core::Name;
 use brama_core::command::ReportItem;

@@ -1,4 +1,4 @@
-//! A report item that is still being filled. See "Items" in docs/internals/mechanisms.md.
+//! A report item that is still being filled. See "Items" in docs/internals/protocol.md.
 
 use brama_core::command::{PermitId, ReportItem};
 use brama_core::limits::{MAX_CLASSES, MAX_OUTCOMES};

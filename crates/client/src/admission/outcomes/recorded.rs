@@ -1,5 +1,5 @@
 //! The outcome of a call, or of many without details, as the client records it. See "Items" in
-//! docs/internals/mechanisms.md.
+//! docs/internals/protocol.md.
 
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 //! A failure, or the success that ends a streak of failures, can change the cluster's decision, so
 //! it asks for an urgent report. A streak that is long enough to open the circuit also begins a
 //! hold, so that no more calls reach the dependency while that report is on its way. See "When to
-//! report" and "Hold" in docs/internals/mechanisms.md.
+//! report" and "Hold" in docs/internals/protocol.md.
 
 use std::time::Instant;
 

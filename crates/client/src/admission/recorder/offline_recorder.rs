@@ -2,7 +2,7 @@
 //!
 //! Such an outcome counts twice: in the offline breaker, which decides about the next calls, and in
 //! the report that the cluster gets when it is reachable again. See "Offline breaker" in
-//! docs/internals/mechanisms.md.
+//! docs/internals/protocol.md.
 
 use std::time::Instant;
 

@@ -3,7 +3,7 @@
 //!
 //! The cluster computes rates only from regular reports, which come about once per second. Without
 //! this alarm, a dead dependency would get calls for longer than with a breaker in the process. See
-//! "When to report" in docs/internals/mechanisms.md.
+//! "When to report" in docs/internals/protocol.md.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

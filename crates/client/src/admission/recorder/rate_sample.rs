@@ -5,7 +5,7 @@
 //! calls since the previous regular report in a regular one.
 //!
 //! An item has a slow call in `calls` when it becomes slow, and in `results` when it ends. Each of
-//! the two has its own sample. See "Sampling" in docs/internals/mechanisms.md.
+//! the two has its own sample. See "Sampling" in docs/internals/protocol.md.
 
 use std::collections::VecDeque;
 

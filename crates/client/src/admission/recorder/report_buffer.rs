@@ -3,7 +3,7 @@
 //! The cluster needs outcomes in their order, but the position of a success after a success does
 //! not matter. Such outcomes only raise a [counter](Counted), which is cheap, and join the queue of
 //! items before the next outcome whose position does matter. See "Items" in
-//! docs/internals/mechanisms.md.
+//! docs/internals/protocol.md.
 
 use std::time::Instant;
 

@@ -1,5 +1,5 @@
 //! Asks the cluster for permits: for a call that waits, with [`send_acquire`], or in the
-//! background. See "Probes" in docs/internals/mechanisms.md.
+//! background. See "Probes" in docs/internals/protocol.md.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

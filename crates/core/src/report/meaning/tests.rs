@@ -431,7 +431,7 @@ fn the_manual_has_each_table() {
         let quoted: Vec<_> = entries.iter().map(|entry| format!("`{entry}`")).collect();
         quoted.join(", ")
     }
-    let page = read("docs/reference/meanings.md");
+    let page = read("docs/reference/errors.md");
     let assert_row = |title: &str, cells: &[String]| {
         let row = format!("| {title} | {} |", cells.join(" | "));
         let is_empty = cells.iter().all(String::is_empty);

@@ -12,7 +12,7 @@ use super::*;
 /// A leader, and the receiver of its webhook, which selects the team `pay`.
 struct World {
     driver: Driver,
-    /// As docs/operate/webhooks.md keeps them.
+    /// As docs/operate/alerts.md keeps them.
     open: BTreeMap<CircuitName, u64>,
     notices: Vec<Notice>,
     changes: Vec<Change>,

@@ -1,4 +1,4 @@
-//! Writes the body of a request in the format of its webhook. docs/operate/webhooks.md shows all
+//! Writes the body of a request in the format of its webhook. docs/operate/alerts.md shows all
 //! formats.
 
 mod json;

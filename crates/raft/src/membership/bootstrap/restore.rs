@@ -143,7 +143,7 @@ impl Bootstrap {
                 }
                 Some(cluster) => format!(
                     "still has the data of cluster {cluster}, which can be newer than the restored state. If a majority of that \
-                     cluster has its data, start those nodes, and replace this one. Otherwise see docs/operate/lost-majority.md, or give \
+                     cluster has its data, start those nodes, and replace this one. Otherwise see docs/operate/backup.md, or give \
                      that data up: {start_empty}"
                 ),
                 None if peer.newest_feature_level < level => {

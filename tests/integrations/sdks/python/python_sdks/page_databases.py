@@ -1,4 +1,4 @@
-"""Checks docs/service/databases.md."""
+"""Checks docs/guide/databases.md."""
 
 import os
 from contextlib import ExitStack

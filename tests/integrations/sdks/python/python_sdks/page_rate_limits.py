@@ -1,4 +1,4 @@
-"""Checks docs/service/rate-limits.md."""
+"""Checks docs/guide/streams.md."""
 
 import os
 from contextlib import ExitStack

@@ -1,4 +1,4 @@
-"""Checks docs/service/sdks.md."""
+"""Checks docs/guide/streams.md."""
 
 import asyncio
 import os

@@ -5,7 +5,7 @@ defmodule Brama.Admission.Recorder.ConsecutiveFailures do
   # Only the cluster opens a circuit, and that takes a round trip. So once this VM's failures alone
   # are enough to open it, new calls wait for the cluster's answer: that is a hold. The outcome of a
   # probe also begins one, and so does a `Retry-After` that the policy obeys. See "Hold" in
-  # docs/internals/mechanisms.md.
+  # docs/internals/protocol.md.
 
   alias Brama.Outcome
   alias Brama.Admission.{ClassRules, OfflineBreaker, State, View}

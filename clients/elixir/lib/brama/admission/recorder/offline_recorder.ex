@@ -1,7 +1,7 @@
 defmodule Brama.Admission.Recorder.OfflineRecorder do
   @moduledoc false
   # Feeds outcomes to the offline breaker, which decides while the cluster cannot, and to the shadow
-  # breaker, which times its probes. See "Offline breaker" in docs/internals/mechanisms.md.
+  # breaker, which times its probes. See "Offline breaker" in docs/internals/protocol.md.
 
   alias Brama.Outcome
   alias Brama.Admission.{LastKnownMode, OfflineBreaker, ShadowBreaker, State}

@@ -2,7 +2,7 @@ defmodule Brama.Admission.Recorder.ReportBuffer do
   @moduledoc false
   # Keeps a circuit's outcomes until the session collects them for a report, and asks for an early
   # report when they cannot wait. `Brama.Admission.Outcomes` merges them into the report's items.
-  # See "When to report" in docs/internals/mechanisms.md.
+  # See "When to report" in docs/internals/protocol.md.
 
   alias Brama.{Log, Outcome}
   alias Brama.Admission.{Gate, Load, Outcomes, Registration, State, Unanswered}

@@ -4,7 +4,7 @@ defmodule Brama.Admission.Recorder.Sampler do
   #
   # A large fleet cannot report every call at once. If it did so only for failures, the cluster
   # would take scattered failures for consecutive ones. See "Sampling" in
-  # docs/internals/mechanisms.md.
+  # docs/internals/protocol.md.
 
   alias Brama.Outcome
   alias Brama.Admission.Recorder.ReportBuffer

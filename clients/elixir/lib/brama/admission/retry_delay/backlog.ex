@@ -2,7 +2,7 @@ defmodule Brama.Admission.RetryDelay.Backlog do
   @moduledoc false
   # Spreads out the retries of calls that load shedding rejects, so that they do not all return at
   # once. Each call is told a time behind those that were rejected before it. See "Shedding" in
-  # docs/internals/mechanisms.md.
+  # docs/internals/protocol.md.
 
   alias Brama.Base.Clock
 

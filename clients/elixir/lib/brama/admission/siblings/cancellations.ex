@@ -1,7 +1,7 @@
 defmodule Brama.Admission.Siblings.Cancellations do
   @moduledoc false
   # Looks for the cause of each cancelled probe. If it is the rejection of a sibling, siblings wait
-  # for their probe from then on. See "Siblings" in docs/internals/mechanisms.md.
+  # for their probe from then on. See "Siblings" in docs/internals/protocol.md.
   #
   # A probe is named by its monitor. `rejected` has the probes with a rejected sibling, each with
   # the time of the last rejection. `counted` has those whose late round is counted already.

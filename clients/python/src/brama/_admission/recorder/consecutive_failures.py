@@ -2,7 +2,7 @@
 
 Only the cluster opens a circuit, and that takes a round trip. So the failures are reported at once,
 and new calls wait for the answer: that is a hold. Without a cluster, they open the offline breaker.
-See "Hold" in docs/internals/mechanisms.md. Needs the client's lock.
+See "Hold" in docs/internals/protocol.md. Needs the client's lock.
 """
 
 from ..._base.wire import Key

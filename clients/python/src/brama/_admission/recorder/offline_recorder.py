@@ -1,6 +1,6 @@
 """Applies outcomes to the offline breaker, which decides while the cluster cannot.
 
-See "Offline breaker" in docs/internals/mechanisms.md. Needs the client's lock.
+See "Offline breaker" in docs/internals/protocol.md. Needs the client's lock.
 """
 
 from ..._outcome.verdict import Failure

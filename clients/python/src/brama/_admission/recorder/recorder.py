@@ -2,7 +2,7 @@
 
 `count_end` is the general path. Two fast paths skip it for calls that change no decision: a quiet
 success only increments a counter, and a `Streak` stores the calls after a failure. `settle` moves
-both into the report buffer. See "When to report" in docs/internals/mechanisms.md. Needs the
+both into the report buffer. See "When to report" in docs/internals/protocol.md. Needs the
 client's lock.
 """
 

@@ -1,7 +1,7 @@
 """Keeps the outcomes of one circuit as items, until the next report takes them.
 
 Outcomes that come too late to change the circuit's state are only summed up, so the buffer stays
-small during an outage. See "Items" in docs/internals/mechanisms.md. Needs the client's lock.
+small during an outage. See "Items" in docs/internals/protocol.md. Needs the client's lock.
 """
 
 from math import inf

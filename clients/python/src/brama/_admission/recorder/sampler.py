@@ -1,7 +1,7 @@
 """Chooses at random the calls that are reported at once and in order.
 
 A large fleet cannot report every call at once. If it did so only for failures, the cluster would
-take scattered failures for consecutive ones. See "Sampling" in docs/internals/mechanisms.md.
+take scattered failures for consecutive ones. See "Sampling" in docs/internals/protocol.md.
 
 The fast paths compare a call's draw with the share themselves, to save a function call.
 """

@@ -8,7 +8,7 @@ import org.jspecify.annotations.Nullable;
 /**
  * A call that is asking for admission. {@link Decide} never blocks: if the call must wait, it sets
  * {@link #until} and {@link #change}, and the call later asks again with the same object. Times are
- * in nanoseconds. See "Decide" in docs/internals/mechanisms.md.
+ * in nanoseconds. See "Decide" in docs/internals/protocol.md.
  */
 public final class Caller {
   final Handle handle;

@@ -7,7 +7,7 @@ import java.util.concurrent.atomic.LongAdder;
 /**
  * Counts the running calls that began in one period of a concurrency limit. Only the last two
  * cohorts count against the limit, so a call that never ends eventually frees its slot. See "Limit"
- * in docs/internals/mechanisms.md.
+ * in docs/internals/protocol.md.
  *
  * @param detached how many of the running calls are detached: see {@link Scope}
  */

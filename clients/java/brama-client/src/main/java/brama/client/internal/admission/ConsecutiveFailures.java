@@ -20,7 +20,7 @@ import java.util.Map;
  * hold, so that no more calls reach the dependency while that report is on its way. Without the
  * cluster, such a streak opens the offline breaker instead.
  *
- * <p>Needs the gate's lock. See "When to report" and "Hold" in docs/internals/mechanisms.md.
+ * <p>Needs the gate's lock. See "When to report" and "Hold" in docs/internals/protocol.md.
  */
 final class ConsecutiveFailures {
   private static final class Streak {

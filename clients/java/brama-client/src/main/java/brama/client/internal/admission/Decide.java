@@ -24,7 +24,7 @@ import org.jspecify.annotations.Nullable;
 
 /**
  * Decides whether one call is admitted, is rejected, or waits. Needs the gate's lock. The checks
- * have the numbers of "Decide" in protocol.md. See "Decide" in docs/internals/mechanisms.md.
+ * have the numbers of "Decide" in protocol.md. See "Decide" in docs/internals/protocol.md.
  */
 public final class Decide {
   private static final long RETRY_SOON = 100 * MILLI;

@@ -33,7 +33,7 @@ import org.jspecify.annotations.Nullable;
  * Everything that one client knows about one circuit. A gate admits or rejects the circuit's calls
  * from memory, following the cluster's last view, or the offline breaker while the cluster cannot
  * decide. {@link Decide} admits the calls, and {@link Recorder} counts their outcomes. See "Gates
- * and views" in docs/internals/mechanisms.md.
+ * and views" in docs/internals/protocol.md.
  *
  * <p>One lock guards the gate and its parts, through {@link #get} and {@link #change}. Its holder
  * never waits, runs no application code, and takes no lock of another gate.

@@ -3,7 +3,7 @@ package brama.client.internal.admission;
 /**
  * Makes new calls wait while the cluster decides whether this client's failures open the circuit. A
  * report takes a round trip, in which a busy process could otherwise send thousands of calls to a
- * dead dependency. See "Hold" in docs/internals/mechanisms.md.
+ * dead dependency. See "Hold" in docs/internals/protocol.md.
  */
 final class Hold {
   /** When the offline breaker takes over. */

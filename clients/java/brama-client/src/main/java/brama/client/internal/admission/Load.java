@@ -12,7 +12,7 @@ import org.jspecify.annotations.Nullable;
 /**
  * Measures the concurrency and latency of an adaptive circuit's calls, and enforces its concurrency
  * limit. The methods with a parameter {@code now} need the gate's lock. The others also run on the
- * fast path. See "Limit" in docs/internals/mechanisms.md.
+ * fast path. See "Limit" in docs/internals/protocol.md.
  */
 public final class Load {
   private static final long PERIOD_WITHOUT_LIMIT = 600 * Clock.SECOND;

@@ -13,7 +13,7 @@ import java.util.List;
 
 /**
  * Tracks the probes of this process, and the calls inside and beside them. Needs the gate's lock.
- * See "Probes" and "Siblings" in docs/internals/mechanisms.md.
+ * See "Probes" and "Siblings" in docs/internals/protocol.md.
  */
 public final class Probes {
   /** A probe can hang, so it is forgotten after this time, unless siblings still wait for it. */

@@ -12,7 +12,7 @@ import brama.client.internal.admission.view.View;
  *
  * <p>The cluster computes rates only from regular reports, which come about once per second.
  * Without this alarm, a dead dependency would get calls for longer than with a breaker in the
- * process. Needs the gate's lock. See "When to report" in docs/internals/mechanisms.md.
+ * process. Needs the gate's lock. See "When to report" in docs/internals/protocol.md.
  */
 final class RateAlarm {
   private static final long MIN_INTERVAL = 100 * MILLI;

@@ -19,7 +19,7 @@ import org.jspecify.annotations.Nullable;
 /**
  * Tells a paused caller, such as a queue consumer, when to try its next call. It cannot simply wait
  * for the circuit to close, because only a call can show that the dependency is back. Needs the
- * gate's lock. See "Readiness" in docs/internals/mechanisms.md.
+ * gate's lock. See "Readiness" in docs/internals/protocol.md.
  */
 public final class Readiness {
   /** Lets the adapter for Resilience4j show a pause, although a stop leaves the circuit closed. */

@@ -30,7 +30,7 @@ import org.jspecify.annotations.Nullable;
  * </ul>
  *
  * <p>All of these need the gate's lock. See "When to report" and "Stalls" in
- * docs/internals/mechanisms.md.
+ * docs/internals/protocol.md.
  */
 public final class Recorder {
   /** A timeout always counts if the call has lost less than this to waits and process pauses. */

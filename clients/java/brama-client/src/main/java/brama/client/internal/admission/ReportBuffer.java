@@ -21,7 +21,7 @@ import org.jspecify.annotations.Nullable;
 /**
  * Keeps the outcomes of a circuit until the next report takes them, and can ask for that report
  * early. It chooses the generation that each outcome counts for, and {@link Outcomes} sums them up
- * in items. Needs the gate's lock. See "Items" in docs/internals/mechanisms.md.
+ * in items. Needs the gate's lock. See "Items" in docs/internals/protocol.md.
  */
 public final class ReportBuffer {
   /** One call, or many successes from the lane. {@code permit} is "" unless it is a probe's. */

@@ -6,7 +6,7 @@ import org.jspecify.annotations.Nullable;
 /**
  * Lets an inner call find its outer call. Each scope points to the one around it, and new threads
  * inherit this chain. A scope is open while its call runs. See "Limit" and "Probes" in
- * docs/internals/mechanisms.md.
+ * docs/internals/protocol.md.
  *
  * <p>An asynchronous adapter <i>detaches</i> a call: it gives up the ticket while the work goes on.
  * Later it tells the end and the duration, as a <i>past call</i>. In between, the scope stays open

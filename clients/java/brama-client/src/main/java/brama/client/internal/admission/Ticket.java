@@ -23,7 +23,7 @@ import org.jspecify.annotations.Nullable;
 /**
  * An admitted call, which the application ends through the methods of {@link Call}. These classify
  * the result or error, and {@link #count} records it. Only the first end of a call counts. {@link
- * Scope} explains detached and past calls. See "Decide" in docs/internals/mechanisms.md.
+ * Scope} explains detached and past calls. See "Decide" in docs/internals/protocol.md.
  */
 public final class Ticket extends CallState implements Call {
   /** A call that began so near to the last timed success need not read the clock. */

@@ -15,7 +15,7 @@ import org.jspecify.annotations.Nullable;
  * Tracks calls that keep running or are cancelled before the dependency answers. They do not count
  * as failures, but they can be the only sign of a hang. So they feed the {@link Throttle}, and the
  * cluster gets their number for the circuit's status. Needs the gate's lock. See "Cancelled calls"
- * in docs/internals/mechanisms.md.
+ * in docs/internals/protocol.md.
  */
 final class Unanswered {
   /** Regular reports closer together than this, as by a flush, say nothing about answers. */

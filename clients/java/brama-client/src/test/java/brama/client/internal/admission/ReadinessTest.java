@@ -28,7 +28,7 @@ import org.junit.jupiter.api.Test;
 
 /**
  * Hands views to one gate, and sets its time. Plain numbers are milliseconds, and fields with times
- * are nanoseconds. See "Readiness" in docs/internals/mechanisms.md.
+ * are nanoseconds. See "Readiness" in docs/internals/protocol.md.
  */
 class ReadinessTest {
   // The fields of four views. FORCED is a circuit that an operator has opened without an end.

@@ -5,7 +5,7 @@ import brama.client.CircuitName;
 /**
  * Lets a gate ask for network requests, which the session sends in the background. No method blocks
  * or takes the lock of a gate. Times are in nanoseconds. See "When to report" in
- * docs/internals/mechanisms.md.
+ * docs/internals/protocol.md.
  */
 public interface Uplink {
   /**

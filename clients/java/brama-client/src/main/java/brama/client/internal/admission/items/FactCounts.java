@@ -11,7 +11,7 @@ import org.jspecify.annotations.Nullable;
 /**
  * Counts the failures of one report item by their error class and their facts, such as an HTTP
  * status or an error code. The cluster uses the facts to tell a client error from an outage. The
- * newest entry comes last. See "Items" in docs/internals/mechanisms.md.
+ * newest entry comes last. See "Items" in docs/internals/protocol.md.
  */
 public final class FactCounts {
   private static final int MAX_ENTRIES = 16;

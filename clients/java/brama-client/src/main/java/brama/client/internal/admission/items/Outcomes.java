@@ -21,7 +21,7 @@ import org.jspecify.annotations.Nullable;
  *
  * <p>An item sums up consecutive outcomes. A new one begins wherever the cluster must tell outcomes
  * apart. The queue is bounded, so a long outage of the cluster cannot fill the memory. See "Items"
- * and "Sampling" in docs/internals/mechanisms.md.
+ * and "Sampling" in docs/internals/protocol.md.
  */
 public final class Outcomes {
   private static final int MAX_ITEMS = 128;

@@ -8,7 +8,7 @@ import brama.client.internal.base.Pace;
  *
  * <p>Such a fleet cannot report every call at once. If it reported only failures at once, they
  * would overtake the successes between them and look consecutive. So only sampled calls count as
- * consecutive failures. See "Sampling" in docs/internals/mechanisms.md.
+ * consecutive failures. See "Sampling" in docs/internals/protocol.md.
  */
 public final class Sampler {
   private Sampler() {}

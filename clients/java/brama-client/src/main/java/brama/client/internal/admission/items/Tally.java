@@ -12,7 +12,7 @@ import org.jspecify.annotations.Nullable;
 /**
  * Sums up a sequence of outcomes for a report: their numbers, the consecutive failures, the
  * failures of each error class, and their order in run-length encoding. See "Items" in
- * docs/internals/mechanisms.md.
+ * docs/internals/protocol.md.
  */
 public final class Tally {
   public enum Kind {

@@ -5,7 +5,7 @@ import brama.client.internal.admission.view.View;
 /**
  * A sliding window over this process's recent calls and failures, for the offline breaker and the
  * rate alarm. It has ten buckets, so its memory is constant. See "When to report" in
- * docs/internals/mechanisms.md.
+ * docs/internals/protocol.md.
  */
 public final class RateWindow {
   private static final int STEPS = 10;

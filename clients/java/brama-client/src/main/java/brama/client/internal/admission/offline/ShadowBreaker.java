@@ -14,7 +14,7 @@ import brama.client.internal.admission.view.View.Rules;
  * would. So the next probe comes when this model would probe. The model assumes that rejected calls
  * would have failed.
  *
- * <p>Needs the gate's lock. See "Shadow breaker" in docs/internals/mechanisms.md.
+ * <p>Needs the gate's lock. See "Shadow breaker" in docs/internals/protocol.md.
  */
 public final class ShadowBreaker {
   /** The time between probes while the real failures are below the threshold. */

@@ -6,7 +6,7 @@ import brama.client.internal.base.Json;
 /**
  * Gives each call that load shedding rejects a different retry delay, as if the calls stood in a
  * queue. With equal delays, they would return together and be rejected again. Needs the gate's
- * lock. See "Shedding" in docs/internals/mechanisms.md.
+ * lock. See "Shedding" in docs/internals/protocol.md.
  */
 public final class Backlog {
   /** The basic wait if the node states none, as in a ramp. */

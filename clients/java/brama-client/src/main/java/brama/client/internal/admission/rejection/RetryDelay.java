@@ -10,7 +10,7 @@ import brama.client.internal.base.Clock;
  * because another call is the probe. Nobody knows how long that probe will take. So the delay grows
  * while the rejections continue, and callers do not use up their attempts in the meantime.
  *
- * <p>Needs the gate's lock. See "Retry delay" in docs/internals/mechanisms.md.
+ * <p>Needs the gate's lock. See "Retry delay" in docs/internals/protocol.md.
  */
 public final class RetryDelay {
   private static final long SHORTEST = SECOND / 2;

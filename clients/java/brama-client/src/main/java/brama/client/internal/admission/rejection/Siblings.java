@@ -13,7 +13,7 @@ import org.jspecify.annotations.Nullable;
  * siblings wait only after cancelled probes have shown this pattern.
  *
  * <p>The user of this class must synchronize it. Times are in nanoseconds. See "Siblings" in
- * docs/internals/mechanisms.md.
+ * docs/internals/protocol.md.
  */
 public final class Siblings {
   /** A call that begins before a probe is this old is its sibling. */

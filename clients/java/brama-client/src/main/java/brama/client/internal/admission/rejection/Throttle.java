@@ -10,7 +10,7 @@ import static brama.client.internal.base.Clock.SECOND;
  * <p>If the application's timeout is outside the guarded call, the client sees a hang only as calls
  * that are all cancelled after the same wait. Cancellations never count against the dependency, so
  * the circuit stays closed, and only this throttle keeps calls from piling up. Needs the gate's
- * lock. See "Cancelled calls" in docs/internals/mechanisms.md.
+ * lock. See "Cancelled calls" in docs/internals/protocol.md.
  */
 public final class Throttle {
   /** A call that is cancelled within this time has not waited for an answer. */

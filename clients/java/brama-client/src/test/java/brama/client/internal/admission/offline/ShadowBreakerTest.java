@@ -9,7 +9,7 @@ import java.util.ArrayList;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 
-/** See "Shadow breaker" in docs/internals/mechanisms.md. */
+/** See "Shadow breaker" in docs/internals/protocol.md. */
 class ShadowBreakerTest {
   /**
    * Simulates 200 s of an outage, and returns the seconds at which the process probes. The circuit
