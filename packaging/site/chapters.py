@@ -3,7 +3,7 @@
 Usage: chapters.py OUTPUT [REFERENCE..], in the project's folder. A REFERENCE is a folder with the
 API reference of one client, as HTML or as Markdown with a README.md.
 
-The site has the pages that docs/README.md lists, and each file that one of its pages links to.
+The site has the pages that its two indexes list, and each file that one of its pages links to.
 A linked source file or folder becomes a page too, so the site needs no address of a repository.
 """
 
@@ -17,6 +17,8 @@ from pathlib import Path
 
 HOME = "README.md"
 CONTENTS = "docs/README.md"
+# Lists its own chapters, so that the index of the manual needs only one link to them.
+INTERNALS = "docs/internals/README.md"
 # Names each reference as `target/reference/LANGUAGE/`, which the site turns into a link.
 REFERENCES = "docs/reference/clients.md"
 PICTURES = {".png", ".svg"}
@@ -62,24 +64,27 @@ class Site:
         self.added: set[str] = set()
 
     def read_contents(self) -> dict[str, list[Chapter]]:
-        """Returns the chapters under each heading of docs/README.md.
-
-        The first link of a table's row is a chapter. Its other links are that chapter's children.
-        """
+        """Returns the chapters under each heading of docs/README.md."""
         parts: dict[str, list[Chapter]] = {}
         for section in re.split(r"^## ", read(CONTENTS), flags=re.MULTILINE)[1:]:
-            heading, *lines = section.splitlines()
-            parts[heading] = []
-            for row in (line for line in lines if line.startswith("|")):
-                links = {resolve(CONTENTS, target): title for title, target in PAGE_LINK.findall(row)}
-                new = [Chapter(links[path], place(path)) for path in links if path not in self.listed]
-                self.listed.update(links)
-                if new:
-                    new[0].children = new[1:]
-                    parts[heading].append(new[0])
+            heading, _, text = section.partition("\n")
+            parts[heading] = self.read_list(CONTENTS, text)
         if missing := {page.as_posix() for page in Path("docs").rglob("*.md")} - self.listed:
-            raise SiteError(f"no table of {CONTENTS} lists {', '.join(sorted(missing))}")
+            raise SiteError(f"neither {CONTENTS} nor {INTERNALS} lists {', '.join(sorted(missing))}")
         return parts
+
+    def read_list(self, index: str, text: str) -> list[Chapter]:
+        """The first link of a list's item is a chapter. Its other links are that one's children."""
+        chapters = []
+        for item in (line for line in text.splitlines() if line.startswith("- ")):
+            links = {resolve(index, target): title for title, target in PAGE_LINK.findall(item)}
+            new = [Chapter(links[path], place(path)) for path in links if path not in self.listed]
+            self.listed.update(links)
+            if new:
+                is_index = INTERNALS in links
+                new[0].children = self.read_list(INTERNALS, read(INTERNALS)) if is_index else new[1:]
+                chapters.append(new[0])
+        return chapters
 
     def add(self, path: str) -> None:
         """Adds a file or folder, and all that it links to."""

@@ -60,7 +60,7 @@ for (const prefix of ["/", PREFIX]) {
     t.diagnostic(`${pages.length} pages, references: ${references.join(" ") || "none"}`);
 
     const illustrated = withPictures.filter((address) => !address.startsWith(`${url}reference/`));
-    assert.ok(illustrated.includes(`${url}docs/concepts/index.html`));
+    assert.ok(illustrated.includes(`${url}docs/concepts/how-it-works.html`));
     for (const address of illustrated) {
       await page.goto(address);
       const blank = await page.evaluate(() => [...document.images].filter((image) => image.naturalWidth === 0).map(({ src }) => src));
@@ -81,12 +81,12 @@ test("an old address leads to the section that has moved", async (t) => {
   assert.ok(MOVED.length > 0);
   for (const { old, target } of MOVED) {
     // A page that has moved as a whole keeps the anchor of the address.
-    const anchor = old.includes("#") ? "" : "#feature-levels";
+    const anchor = old.includes("#") ? "" : "#kept";
     const expected = new URL(target + anchor, url + old);
     await page.goto("about:blank");
     await page.goto(url + old + anchor, { waitUntil: "commit" });
     await page.waitForURL(expected.href);
-    await page.waitForSelector(`main [id="${expected.hash.slice(1)}"]`);
+    await page.waitForSelector(anchor ? "main h1" : `main [id="${expected.hash.slice(1)}"]`);
   }
   assert.deepEqual(errors, []);
 });
@@ -111,10 +111,10 @@ test("a search finds the recipe", async (t) => {
   await page.waitForSelector("#mdbook-searchbar-outer:not(.searching)");
   const results = page.locator("#mdbook-searchresults a");
   for (const [words, recipe] of [
-    ["duplicate key", "docs/service/databases.html"],
-    ["Kafka", "docs/service/queues.html"],
-    ["PHP", "docs/service/proxy.html"],
-    ["Retry-After", "docs/service/rate-limits.html"],
+    ["duplicate key", "docs/guide/databases.html"],
+    ["Kafka", "docs/guide/queues.html"],
+    ["PHP", "docs/guide/proxy.html"],
+    ["Retry-After", "docs/guide/streams.html"],
   ]) {
     // mdBook searches when a key is released.
     await page.fill("#mdbook-searchbar", words);
@@ -127,8 +127,8 @@ test("a search finds the recipe", async (t) => {
     assert.ok(rank >= 0 && rank < FIRST_RESULTS, `"${words}" finds:\n${addresses.join("\n")}`);
     t.diagnostic(`"${words}": result ${rank + 1} of ${addresses.length}`);
   }
-  await results.and(page.locator('[href*="rate-limits.html"]')).first().click();
-  await page.waitForSelector("main h1:has-text('Rate limits')");
+  await results.and(page.locator('[href*="streams.html"]')).first().click();
+  await page.waitForSelector("main h1:has-text('rate limits')");
   assert.deepEqual(errors, []);
 });
 

@@ -1,10 +1,11 @@
-"""The examples of the proxy's page."""
+"""The examples of the proxy's page and of its recipes."""
 
 import re
 from collections.abc import Mapping
 from pathlib import Path
 
-TEXT = Path("docs/guide/proxy.md").read_text("utf-8")
+PAGES = ("docs/guide/proxy.md", "examples/proxy/README.md")
+TEXT = "".join(Path(page).read_text("utf-8") for page in PAGES)
 
 
 def example(language: str, containing: str = "") -> str:
@@ -15,7 +16,7 @@ def example(language: str, containing: str = "") -> str:
 
 
 def command_of(circuit: str) -> list[str]:
-    """The arguments with which the page last starts the proxy of this circuit."""
+    """The arguments with which the pages last start the proxy of this circuit."""
     line = re.findall(rf"^brama (proxy {circuit} .*)", TEXT, re.MULTILINE)[-1]
     return list(line.split())
 

@@ -19,56 +19,54 @@ from .terminal import Terminal
 # overload needs 15 s, and did not end within a minute at a load average of 44 on 2 cores. So the
 # tutorial waits only for the end of the rejections. The simulator checks the end of the incident.
 PATIENCE = 120.0
-BANK = """
-class CardDeclined(Exception): pass
+# Asks for an unknown article, and prints how the calls have ended.
+REPLICA = """
+import collections, time
+import shop
 
-def charge(cents, *, idempotency_key, timeout, retries):
-    raise CardDeclined() if idempotency_key < 10 else TimeoutError()
-"""
-CUSTOMERS = """
-import checkout
-
-errors = []
-for order in range(16):
+errors = collections.Counter()
+for _ in range(200):
     try:
-        checkout.charge(order, 100)
+        shop.price("unknown")
     except Exception as error:
-        errors.append(type(error).__name__)
-print(*errors)
+        errors[type(error).__name__] += 1
+    time.sleep(0.025)
+print(", ".join(f"{count} {name}" for name, count in sorted(errors.items())))
 """
 
 
-def payment(owner: ExitStack, home: Path) -> None:
-    """Runs the README's first example without a cluster, where only `exclude` excuses an error."""
-    example = next(block for block in blocks("README.md", 0) if block.language == "python")
-    (home / "checkout.py").write_text(f"import bank\n{example.text}")
-    (home / "bank.py").write_text(BANK)
-    (home / "customers.py").write_text(CUSTOMERS)
-    (home / "clients").symlink_to(PROJECT / "clients")
-    terminal = Terminal(owner, home, home)
-    terminal.run("PYTHONPATH=clients/python/src BRAMA_STANDALONE=1 python3 customers.py")
-    assert "CardDeclined " * 10 + "TimeoutError " * 5 + "Rejected" in terminal.output(), terminal.output()
+def serve_files(owner: ExitStack, home: Path, port: int) -> None:
+    server = Terminal(owner, home, home)
+    server.type(f"python3 -u -m http.server --bind 127.0.0.1 {port}")
+    until(server.output, {"$has": "Serving"})
 
 
-def shared_circuit(owner: ExitStack, home: Path) -> None:
-    port = reserve_for_nodes(owner, 3)
-    start, program, commands, sample = blocks("docs/start/install.md", port, "Share a circuit")
-    (home / "clients").symlink_to(PROJECT / "clients")
-    (home / "checkout.py").write_text(program.text)
+def readme(owner: ExitStack, home: Path) -> None:
+    """A 404 causes no rejection. An outage blocks the replicas, and the subscriber sees it."""
+    port = reserve_for_nodes(owner, 4)
+    start, connect, program, subscribe = blocks("README.md", port, "Share a circuit")
+    (home / "shop.py").write_text(program.text)
+    (home / "replica.py").write_text(REPLICA)
     (home / "target/debug").mkdir(parents=True)
     (home / "target/debug/brama").symlink_to(os.environ["BRAMA_BIN"])
-    cluster, terminal = Terminal(owner, home, home), Terminal(owner, home, home)
+    cluster, subscriber, terminal = (Terminal(owner, home, home) for _ in range(3))
     cluster.type(start.text)
-    until(cluster.output, {"$has": "127.0.0.1"})
+    until(cluster.output, {"$has": "BRAMA_ENDPOINTS"})
+    subscriber.type(subscribe.text)
+    terminal.run(f"{connect.text}export PYTHONPATH='{PROJECT}/clients/python/src'")
 
-    def output() -> str:
-        # On a busy machine a client can begin offline. The next attempt needs a new circuit.
-        terminal.attempt(commands.text)
-        printed = terminal.output()
-        terminal.attempt("brama unregister payments")
-        return printed
+    with ExitStack() as api:
+        serve_files(api, home, port + 3)
+        terminal.run("BRAMA_STANDALONE=1 python3 replica.py & python3 replica.py; wait")
+        assert terminal.output().count("200 HTTPError\n") == 2, terminal.output()
 
-    expect(output, sample)
+    def outage() -> str:
+        # On a busy machine a client can begin offline, which the next attempt makes up for.
+        terminal.attempt("seq 3 | xargs -P 3 -n 1 python3 replica.py; brama status prices")
+        return terminal.output()
+
+    expect(outage, Block("text", "190 Rejected, 10 URLError\nprices: down, admits ...(outage)..."))
+    expect(subscriber.output, Block("log", "... prices ... condition: down"))
 
 
 def guide(owner: ExitStack, home: Path) -> None:
@@ -89,7 +87,7 @@ def guide(owner: ExitStack, home: Path) -> None:
         expect(output, sample)
 
     def read(page: str) -> None:
-        steps = blocks(f"docs/guide/{page}.md", port)
+        steps = blocks(f"docs/{page}.md", port)
         assert any(step.language == "text" for step in steps), f"{page} shows no output"
         while steps:
             step = steps.pop(0)
@@ -106,14 +104,14 @@ def guide(owner: ExitStack, home: Path) -> None:
     with ExitStack() as shop:
         # While this server answers, only a rejection makes the price unknown.
         (home / "tea").write_text("cheap")
-        server = Terminal(shop, home, home)
-        server.type(f"python3 -u -m http.server --bind 127.0.0.1 {port + 3}")
-        until(server.output, {"$has": "Serving"})
-        read("guard")
+        serve_files(shop, home, port + 3)
+        read("guide/guard")
         observe(ask, Block("text", "cheap"))
+        stream = """python3 -c 'import exports; print(*exports.lines("tea"))'"""
+        observe(Block("sh", stream), Block("text", "b'cheap'"))
     observe(ask, Block("text", "unknown"))
-    for page in ("how-it-works", "failures", "policy", "limits"):
-        read(page)
+    for page in ("how-it-works", "failures", "classic", "guarantees"):
+        read(f"concepts/{page}")
 
     terminal.run("brama register flags")
     table = (PROJECT / "docs/concepts/classic.md").read_text("utf-8")
@@ -182,7 +180,7 @@ def expect(read: Callable[[], str], sample: Block) -> None:
 
 # The terminals have process groups of their own, so only the unwinding of the stack ends them.
 signal.signal(signal.SIGTERM, signal.default_int_handler)
-for follow in (payment, shared_circuit, guide, tutorial):
+for follow in (readme, guide, tutorial):
     began = time.monotonic()
     with ExitStack() as stack:
         follow(stack, Path(stack.enter_context(tempfile.TemporaryDirectory())))

@@ -46,7 +46,7 @@ def shows(output: str, sample: Block) -> bool:
 
 
 def _shape(line: str) -> str:
-    # It is chance which replica makes a call of the trickle.
+    # It is chance which replica makes a probe.
     line = re.sub(r"replica \w(?=: \d+ failed)", "a replica", line)
     # On a busy machine, the circuit can first take an outage for an overload, or the reverse.
     line = line.replace("shedding_changed", "shedding_started")

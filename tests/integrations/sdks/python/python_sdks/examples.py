@@ -1,4 +1,4 @@
-"""Makes a module of the examples on a page of the manual."""
+"""Makes a module of the examples in the manual."""
 
 import logging
 import re
@@ -12,10 +12,24 @@ from typing import Any
 
 import brama
 
+# The examples that form one program: each page, and the part of it that has them.
+_LIMITER = "## Put a rate limiter before the guard"
+_PROGRAMS = {
+    "databases": [("docs/guide/databases.md", ".*")],
+    "rate_limits": [("examples/sdks/README.md", f"{_LIMITER}.*")],
+    "sdks": [
+        ("docs/guide/streams.md", ".*"),
+        ("examples/sdks/README.md", f".*{_LIMITER}"),
+        ("docs/guide/queues.md", ".*## Pause a consumer"),
+    ],
+}
 
-def load(owner: ExitStack, folder: Path, page: str) -> Any:
-    """Imports the examples of a page of the manual from `folder`, and registers their circuits."""
-    text, name = Path(f"docs/service/{page}.md").read_text("utf-8"), f"{page.replace('-', '_')}_examples"
+
+def load(owner: ExitStack, folder: Path, program: str) -> Any:
+    """Imports examples of the manual from `folder`, and registers their circuits."""
+    name, text = f"{program}_examples", ""
+    for page, part in _PROGRAMS[program]:
+        text += re.findall(part, Path(page).read_text("utf-8"), re.DOTALL)[0]
     (folder / f"{name}.py").write_text("\n".join(re.findall(r"```python\n(.*?)```", text, re.DOTALL)))
     sys.path.insert(0, str(folder))
     invalidate_caches()

@@ -1,4 +1,4 @@
-"""Sends the Celery job of docs/guide/streams.md while the dependency answers 503.
+"""Sends the Celery job of docs/guide/queues.md while the dependency answers 503.
 
 Fails if a job is lost.
 """

@@ -1,4 +1,4 @@
-"""Checks docs/guide/streams.md."""
+"""Checks the rate limiter of examples/sdks/README.md."""
 
 import os
 from contextlib import ExitStack
@@ -12,7 +12,7 @@ from .examples import counting, error_of, load
 
 def check(owner: ExitStack, folder: Path) -> None:
     os.environ["REDIS_URL"] = f"redis://127.0.0.1:{start_redis(owner)}"
-    page = load(owner, folder, "rate-limits")
+    page = load(owner, folder, "rate_limits")
     # The minute never ends, and a job that begins to wait is interrupted.
     owner.enter_context(patch("time.time", return_value=page.time.time()))
     owner.enter_context(patch.object(page, "time")).sleep.side_effect = InterruptedError

@@ -1,4 +1,4 @@
-"""Checks docs/guide/streams.md."""
+"""Checks docs/guide/streams.md, examples/sdks/README.md and the job of docs/guide/queues.md."""
 
 import asyncio
 import os
@@ -153,7 +153,7 @@ def _check_delays_of_jobs(page: Any) -> None:
         _answers.append(answer)
 
     def outage(number: int) -> None:
-        """Forty rejections, and then each try of the job is a call of the trickle."""
+        """Forty rejections, and then each try of the job is a probe."""
         if number == 0:
             page.model.open(expiry=3600)
         elif number == 1:

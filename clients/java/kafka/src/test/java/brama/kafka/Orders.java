@@ -13,7 +13,7 @@ import org.springframework.kafka.listener.ContainerProperties.AckMode;
 import org.springframework.kafka.support.Acknowledgment;
 import org.springframework.stereotype.Component;
 
-/** The recipe of docs/guide/queues.md, which has a copy of this class. */
+/** The recipe of examples/queues/README.md, which has a copy of this class. */
 @Component
 class Orders {
   private static final Duration LONGEST_PAUSE = Duration.ofSeconds(1);
