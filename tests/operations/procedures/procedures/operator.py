@@ -1,4 +1,4 @@
-"""The procedures of docs/operate/backup.md, lost-majority.md, replace-node.md and upgrade.md."""
+"""The procedures of docs/operate/backup.md and docs/operate/upgrade.md."""
 
 import json
 import random

@@ -30,13 +30,13 @@ fn wait_for_voters(site: &Site, ids: &[usize]) {
 
 /// Replaces node 3 by node 4, as the docs say. No other configuration changes.
 fn replace_node_3(site: &mut Site) {
-    let [certificate, promote] = blocks("replace-node.md", "Add a node", "sh");
+    let [certificate, promote] = blocks("upgrade.md", "Add a node", "sh");
     site.until("brama cluster remove 3");
     assert_eq!(site.exit_code_of("node3"), Some(11));
     site.sh(&certificate);
     site.write(
         "node4.toml",
-        &blocks::<1>("replace-node.md", "Add a node", "toml").concat(),
+        &blocks::<1>("upgrade.md", "Add a node", "toml").concat(),
     );
     site.start(&[4]);
     site.until(&promote);
@@ -92,11 +92,11 @@ fn the_first_members_wait_for_a_restored_node_that_they_do_not_list() {
     let mut site = Site::started();
     site.until("brama register kept --if-exists keep; brama backup the.backup");
     kill(&mut site, &[1, 2, 3]);
-    site.sh(&blocks::<2>("replace-node.md", "Add a node", "sh")[0]);
+    site.sh(&blocks::<2>("upgrade.md", "Add a node", "sh")[0]);
     // Like a lost machine, this address delays each survey.
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let seeds = format!("join = ['{}', ", silent.local_addr().unwrap());
-    let [config] = blocks("replace-node.md", "Add a node", "toml");
+    let [config] = blocks("upgrade.md", "Add a node", "toml");
     site.write("node4.toml", &site.localize(&config).replace("join = [", &seeds));
     site.allow_elections();
     site.sh("rm -r data; brama restore the.backup --config node4.toml");

@@ -1,4 +1,4 @@
-//! The pages of docs/operate/deploy.md, as they are written, in a cluster with security.
+//! The commands of docs/operate/backup.md and docs/operate/upgrade.md, in a cluster with security.
 
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -34,21 +34,22 @@ fn state(site: &Site) -> (Vec<Value>, String) {
 #[test]
 fn every_section_with_commands_has_a_test() {
     for (page, tested) in [
-        ("operations.md", &[][..]),
-        ("failures.md", &[]),
         (
             "backup.md",
             &[
                 "Back up",
                 "Copy a backup",
                 "Try a backup",
+                "Recover from one node",
                 "Restore",
+                "After a restore",
                 "Empty nodes that find backups",
-            ],
+            ][..],
         ),
-        ("lost-majority.md", &["Recover from one node"]),
-        ("replace-node.md", &["Replace a node", "Add a node"]),
-        ("upgrade.md", &["Steps"]),
+        (
+            "upgrade.md",
+            &["Upgrade a cluster", "Replace a node", "Add a node"],
+        ),
     ] {
         for (heading, _) in all_blocks(page, "sh") {
             assert!(tested.contains(&heading.as_str()), "{page}: {heading}");
@@ -97,7 +98,8 @@ fn a_backup_is_restored() {
         .clone();
     site.sh("brama token revoke checkout; brama register later");
 
-    let [restore, review] = blocks("backup.md", "Restore", "sh");
+    let [restore] = blocks("backup.md", "Restore", "sh");
+    let [review] = blocks("backup.md", "After a restore", "sh");
     ALL.iter().for_each(|id| site.end(&format!("node{id}"), "KILL"));
     site.allow_elections();
     site.says(&restore, 1, "already has data");
@@ -149,7 +151,8 @@ fn a_cluster_is_recovered_from_one_node() {
     // The survivor has applied everything.
     site.sh("brama list --endpoints db2.internal:7401");
     let (before, old_cluster) = state(&site);
-    let [recover, review] = blocks("lost-majority.md", "Recover from one node", "sh");
+    let [recover] = blocks("backup.md", "Recover from one node", "sh");
+    let [review] = blocks("backup.md", "After a restore", "sh");
     site.says("brama inspect data/node2", 1, "in use");
     site.end("node2", "TERM");
     site.end("node1", "KILL");
@@ -180,17 +183,17 @@ fn a_node_is_replaced_and_the_cluster_upgraded() {
     let mut site = Site::started();
     site.end("node3", "KILL");
     site.until("brama register before --if-exists keep");
-    site.sh(&blocks::<1>("replace-node.md", "Replace a node", "sh").concat());
-    let [certificate, promote] = blocks("replace-node.md", "Add a node", "sh");
+    site.sh(&blocks::<1>("upgrade.md", "Replace a node", "sh").concat());
+    let [certificate, promote] = blocks("upgrade.md", "Add a node", "sh");
     site.sh(&certificate);
     site.write(
         "node4.toml",
-        &blocks::<1>("replace-node.md", "Add a node", "toml").concat(),
+        &blocks::<1>("upgrade.md", "Add a node", "toml").concat(),
     );
     site.start(&[4]);
     site.until(&promote);
     let endpoints = "export BRAMA_ENDPOINTS=db1.internal:7401,db2.internal:7401,db4.internal:7401";
-    for step in blocks::<2>("upgrade.md", "Steps", "sh") {
+    for step in blocks::<2>("upgrade.md", "Upgrade a cluster", "sh") {
         site.until(&format!("{endpoints}\n{step}"));
     }
     assert!(

@@ -1,12 +1,15 @@
-//! The commands of `docs/operate/circuits.md`, with tokens for one scope.
+//! The commands of "Policy files" in docs/operate/circuits.md, with tokens for one scope.
 
 use crate::security::site::{Site, all_blocks, blocks};
 
-const PAGE: &str = "policy-files.md";
+const PAGE: &str = "circuits.md";
 
 #[test]
 fn a_pipeline_checks_and_applies_the_files_of_one_scope() {
-    assert_eq!(all_blocks(PAGE, "sh").len(), 4, "each block is tested");
+    let about_files = all_blocks(PAGE, "sh")
+        .into_iter()
+        .filter(|(_, code)| code.contains("policies/"));
+    assert_eq!(about_files.count(), 4, "each block is tested");
     let [start] = blocks(PAGE, "Start from a running cluster", "sh");
     let [pull_request, merge] = blocks(PAGE, "A pipeline", "sh");
     let [example] = blocks(PAGE, "The format", "toml");

@@ -12,7 +12,7 @@ done";
 #[test]
 fn certificates_and_cas_are_replaced_in_a_running_cluster() {
     let mut site = Site::started();
-    let [renew] = blocks("certificates.md", "Renew a certificate", "sh");
+    let [renew] = blocks("security.md", "Renew a certificate", "sh");
     site.change_files(&[1], &renew);
     site.sh(USE_EACH_NODE);
 
@@ -22,7 +22,7 @@ fn certificates_and_cas_are_replaced_in_a_running_cluster() {
         openssl req -x509 -key issuing.key -days 800 -subj /DC=com/DC=example/CN=Issuing \
             -CA root.crt -CAkey root.key -out issuing.crt");
     for heading in ["Replace the CA", "Use a company's CA"] {
-        for step in blocks::<3>("certificates.md", heading, "sh") {
+        for step in blocks::<3>("security.md", heading, "sh") {
             site.change_files(&ALL, &step);
             site.sh(USE_EACH_NODE);
         }
@@ -39,10 +39,10 @@ fn the_client_port_gets_a_public_certificate() {
     site.sh("brama cert ca --out public");
     site.openssl_leaf("web", "public/ca", "serverAuth", "DNS:localhost");
     site.sh("mv web.crt public/fullchain.pem; mv web.key public/privkey.pem");
-    let [keys] = blocks("certificates.md", heading, "toml");
+    let [keys] = blocks("security.md", heading, "toml");
     site.edit_config(1, |text| format!("{text}{keys}"));
     site.start(&[1]);
-    let [commands] = blocks("certificates.md", heading, "sh");
+    let [commands] = blocks("security.md", heading, "sh");
     site.sh(&format!(
         "export SSL_CERT_FILE=public/ca.crt CURL_CA_BUNDLE=public/ca.crt\n{commands}"
     ));
@@ -69,8 +69,8 @@ fn the_client_port_gets_a_public_certificate() {
 #[test]
 fn a_node_is_added_to_a_secured_cluster() {
     let mut site = Site::started();
-    let [certificate, promote] = blocks("replace-node.md", "Add a node", "sh");
-    let [config] = blocks("replace-node.md", "Add a node", "toml");
+    let [certificate, promote] = blocks("upgrade.md", "Add a node", "sh");
+    let [config] = blocks("upgrade.md", "Add a node", "toml");
     site.write("node4.toml", &config);
     site.remove_security(4);
     site.serve(4);
@@ -89,30 +89,20 @@ fn a_node_is_added_to_a_secured_cluster() {
 
 #[test]
 fn every_section_with_commands_has_a_test() {
-    for (page, tested) in [
-        (
-            "security.md",
-            &[
-                "A new cluster",
-                "Who may do what",
-                "Lost all tokens",
-                "Who did it",
-                "Switch a running cluster",
-            ][..],
-        ),
-        (
-            "certificates.md",
-            &[
-                "Renew a certificate",
-                "Replace the CA",
-                "Use a company's CA",
-                "A public certificate for the client port",
-            ],
-        ),
-    ] {
-        for (heading, _) in all_blocks(page, "sh") {
-            assert!(tested.contains(&heading.as_str()), "{page}: {heading}");
-        }
+    let tested = [
+        "A new cluster",
+        "Who may do what",
+        "Lost all tokens",
+        "Who did it",
+        "Renew a certificate",
+        "Replace the CA",
+        "Use a company's CA",
+        "A public certificate for the client port",
+        "Switch a running cluster",
+        "Prepare the nodes",
+    ];
+    for (heading, _) in all_blocks("security.md", "sh") {
+        assert!(tested.contains(&heading.as_str()), "{heading}");
     }
 }
 

@@ -29,7 +29,7 @@ impl Proxied {
         let (mut site, port) = (Site::init(nodes.len()), Port::reserve().unwrap());
         let (config, command) = match proxy {
             Proxy::Nginx => {
-                let [block] = blocks("proxies.md", "nginx", "nginx");
+                let [block] = blocks("security.md", "nginx", "nginx");
                 let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
                     .map(|kind| format!("{kind}_temp_path t;"));
                 let main = "daemon off; master_process off; pid nginx.pid; events {}";
@@ -37,15 +37,15 @@ impl Proxied {
                 (config, "nginx -p . -e stderr -c proxy.conf")
             }
             Proxy::Haproxy => (
-                blocks::<1>("proxies.md", "HAProxy", "haproxy").concat(),
+                blocks::<1>("security.md", "HAProxy", "haproxy").concat(),
                 "haproxy -db -n 200 -f proxy.conf",
             ),
         };
         if !site.has(command.split(' ').next().unwrap()) {
             return None;
         }
-        let [certificates] = blocks("proxies.md", "Prepare the nodes", "sh");
-        let [trust] = blocks("proxies.md", "Prepare the nodes", "toml");
+        let [certificates] = blocks("security.md", "Prepare the nodes", "sh");
+        let [trust] = blocks("security.md", "Prepare the nodes", "toml");
         site.sh(&certificates);
         for id in nodes {
             site.edit_config(*id, |text| {
