@@ -1,4 +1,4 @@
-//! The commands of docs/operate/backup.md and docs/operate/upgrade.md, in a cluster with security.
+//! The commands of the pages in docs/operate, as they are written, in a cluster with security.
 
 use std::os::unix::fs::PermissionsExt as _;
 
@@ -50,6 +50,20 @@ fn every_section_with_commands_has_a_test() {
             "upgrade.md",
             &["Upgrade a cluster", "Replace a node", "Add a node"],
         ),
+        (
+            "troubleshooting.md",
+            &["A call was rejected", "An error is misjudged"],
+        ),
+        // packaging/checks runs the first three.
+        (
+            "deploy.md",
+            &[
+                "1. Write the files of the cluster",
+                "3. Start the nodes",
+                "4. Check the cluster",
+                "5. Connect a service",
+            ],
+        ),
     ] {
         for (heading, _) in all_blocks(page, "sh") {
             assert!(tested.contains(&heading.as_str()), "{page}: {heading}");
@@ -65,6 +79,22 @@ fn a_new_cluster_logs_no_error() {
         let log = site.read(&format!("node{id}.log"));
         assert!(log.contains(" INFO ") && !log.contains(" ERROR "), "{log}");
     }
+}
+
+#[test]
+fn an_operator_exempts_the_error_of_a_service() {
+    let mut site = Site::init(1);
+    site.start(&[1]);
+    let [create_token, _variables] = blocks("deploy.md", "5. Connect a service", "sh");
+    site.sh(&create_token);
+    site.sh("export BRAMA_TOKEN_FILE=checkout.token
+        brama register ledger; brama failure ledger --class OutOfStock");
+    let [look_up] = blocks("troubleshooting.md", "A call was rejected", "sh");
+    // The history opens a moment after the start.
+    site.until(&look_up);
+    let [exempt] = blocks("troubleshooting.md", "An error is misjudged", "sh");
+    assert!(site.sh(&exempt).out.contains("OutOfStock: 1"));
+    assert!(site.sh("brama policy ledger").out.contains("OutOfStock=ignored"));
 }
 
 #[test]
