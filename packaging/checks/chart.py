@@ -271,7 +271,7 @@ def check_trusted_network() -> None:
 
 
 def check_sidecar() -> None:
-    """The manifest of the proxy's recipes has no unknown field, and suits a restricted namespace."""
+    """The sidecar's manifest has no unknown field, and suits a restricted namespace."""
     [manifest] = re.findall(r"```yaml\n(.*?)```", (PROJECT / "examples/proxy/README.md").read_text(), re.S)
     (WORK / "sidecar.yaml").write_text(manifest)
     create = "kubectl create --dry-run=server --validate=strict -o json -f"
