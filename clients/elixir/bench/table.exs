@@ -4,6 +4,7 @@ defmodule Table do
   @compile {:no_warn_undefined, :fuse}
   @batch 1_000
   @hour 3_600_000
+  @timeout 10_000
 
   def main([kind, count, seconds, rounds]) do
     # The log would go to the standard output.
@@ -11,7 +12,7 @@ defmodule Table do
     {:ok, _} = Application.ensure_all_started(:brama)
     peer? = match?({:ok, _}, Application.ensure_all_started(:fuse))
     {seconds, ""} = Float.parse(seconds)
-    expected = if kind == "adaptive", do: :success, else: String.to_atom(kind)
+    expected = if kind in ["adaptive", "timeout"], do: :success, else: String.to_atom(kind)
     result = if expected == :success, do: {:ok, 1}, else: {:error, :econnrefused}
     names = for number <- 1..String.to_integer(count), do: "c#{number}"
     ours = Enum.map(names, &ours(&1, kind, result))
@@ -39,7 +40,8 @@ defmodule Table do
   end
 
   defp options("success"), do: []
-  defp options("adaptive"), do: [adaptive: true, timeout: 10_000]
+  defp options("adaptive"), do: [adaptive: true]
+  defp options("timeout"), do: [adaptive: true, timeout: @timeout]
   defp options("failure"), do: [max_attempts: 1_000_000_000]
   defp options("rejection"), do: [max_attempts: 1, expiry: @hour]
 
@@ -48,13 +50,21 @@ defmodule Table do
     rule = if kind == "rejection", do: {:standard, 0, @hour}, else: {:standard, 5, 0}
     :ok = :fuse.install(name, {rule, {:reset, @hour}})
     verdict = if match?({:ok, _}, result), do: {:ok, :success}, else: {:melt, :failure}
+    work = if kind == "timeout", do: fn -> in_task(fn -> verdict end) end, else: fn -> verdict end
 
     fn ->
-      case :fuse.run(name, fn -> verdict end, :async_dirty) do
+      case :fuse.run(name, work, :async_dirty) do
         {:ok, outcome} -> outcome
         :blown -> :rejection
       end
     end
+  end
+
+  # Like Brama's timeout, this stops the function at its deadline.
+  defp in_task(fun) do
+    task = Task.async(fun)
+    {:ok, result} = Task.yield(task, @timeout) || Task.shutdown(task, :brutal_kill)
+    result
   end
 
   defp nanoseconds(calls, expected, seconds, finish) do
