@@ -34,8 +34,6 @@ defmodule Brama.AdmissionTest do
 
       assert Brama.call(id, outer, timeout: timeout) == passing
     end
-
-    eventually(fn -> :ets.info(Brama.Admission.SlotOwner, :size) == 1 end)
   end
 
   test "a call inside one that shares its slot no more shares its own slot", %{id: id} do

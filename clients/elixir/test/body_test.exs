@@ -12,6 +12,6 @@ defmodule Brama.BodyTest do
 
   defp reason(extra) do
     outcome = Classifier.of_verdict({:failure, %{__struct__: Stripe.Error, extra: extra}})
-    Brama.Outcome.Reason.text(Outcome.unprepared(outcome), Brama.Base.Clock.deadline(30_000))
+    Outcome.Reason.prepare(outcome.reason, Brama.Base.Clock.deadline(30_000)).text
   end
 end

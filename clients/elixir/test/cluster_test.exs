@@ -193,7 +193,7 @@ defmodule Brama.ClusterTest do
 
   test "a stall excuses a timeout only if it took most of the call" do
     now = Brama.Base.Clock.now()
-    started = System.convert_time_unit(now - 600_000, :millisecond, :native)
+    started = System.convert_time_unit(now - 600_000, :millisecond, :nanosecond)
     permit = %Brama.Permit{asked_at: now - 600_000, started: started}
 
     for {stall, wait, excused?} <- [{200, 0, false}, {500, 0, true}, {0, 100, true}] do

@@ -71,7 +71,7 @@ defmodule Brama.CostTest do
     for error <- [hangs, kills],
         do:
           assert(
-            Reason.text(Reason.new(error, nil, nil), Brama.Base.Clock.deadline(20)) ==
+            Reason.prepare(%Reason{term: error}, Brama.Base.Clock.deadline(20)).text ==
               "Brama.Loud"
           )
   end
@@ -79,8 +79,12 @@ defmodule Brama.CostTest do
   test "only the newest items that wait keep their errors" do
     outcomes =
       Enum.reduce(1..50, %Outcomes{}, fn generation, outcomes ->
-        details = %{reason: Reason.new(%Loud{}, nil, nil)}
-        outcome = %Outcome{kind: :failures, generation: generation, details: details}
+        outcome = %Outcome{
+          kind: :failures,
+          generation: generation,
+          reason: %Reason{term: %Loud{}}
+        }
+
         Outcomes.add(outcomes, outcome, %View{}, Brama.Base.Clock.stamp())
       end)
 
@@ -95,7 +99,11 @@ defmodule Brama.CostTest do
     Brama.register("#{id}-idle")
     [busy, idle] = for name <- [id, "#{id}-idle"], do: ConnectionManager.whereis({nil, name})
     for pid <- [busy, idle], do: eventually(fn -> :sys.get_state(pid).watched end)
-    eventually(fn -> Gate.to_clean_up(86_400_000) == [] and :ets.tab2list(WorkQueue) == [] end)
+
+    eventually(fn ->
+      not List.keymember?(Gate.activity(), true, 2) and :ets.tab2list(WorkQueue) == []
+    end)
+
     # What the reporter and the manager have begun before ends first.
     Enum.each([Reporter, ConnectionManager, idle], &:sys.get_state/1)
     :erlang.trace(idle, true, [:receive])

@@ -118,5 +118,5 @@ defmodule Brama.DatabasesTest do
   defp facts(error), do: Classifier.of_verdict({:failure, error}).facts
 
   defp reason(error, options \\ %{}),
-    do: Outcome.prepare(Classifier.of_verdict({:failure, error}, options)).details.reason
+    do: Outcome.prepare(Classifier.of_verdict({:failure, error}, options)).reason.sent
 end

@@ -169,9 +169,8 @@ defmodule Brama.DefaultsTest do
 
     Brama.call(id, fn ->
       assert Brama.flush(30_000) == :ok
-      %{pid: pid} = gate = Gate.lookup({nil, id})
-      # A running call keeps its circuit, except in the moment before the gate counts it.
-      Gate.end_call(gate)
+      %{pid: pid} = Gate.lookup({nil, id})
+      # The manager spares circuits with running calls, but a call can begin after it has looked.
       monitor = Process.monitor(pid)
       send(pid, {:forget, circuit(id).active_at})
       assert_receive {:DOWN, ^monitor, :process, _, :normal}
@@ -213,7 +212,7 @@ defmodule Brama.DefaultsTest do
   defp cancel(tasks, ms) do
     Process.sleep(ms)
     for task <- tasks, do: Task.shutdown(task, :brutal_kill)
-    eventually(fn -> Enum.all?(tasks, &(Brama.Admission.Callers.calls_of(&1.pid) == [])) end)
+    eventually(fn -> Enum.all?(tasks, &(not :ets.member(Brama.Admission.Callers, &1.pid))) end)
     :sys.get_state(Brama.Callers, :infinity)
     :ok
   end
@@ -227,5 +226,9 @@ defmodule Brama.DefaultsTest do
   defp circuit(name), do: :sys.get_state(Brama.ConnectionManager.whereis({nil, name}), :infinity)
 
   defp items(name),
-    do: for({_began, item} <- elem(ReportBuffer.take(circuit(name), true), 0).items, do: item)
+    do:
+      for(
+        {_began, item} <- elem(ReportBuffer.take(circuit(name), {:regular, 0}), 0).items,
+        do: item
+      )
 end

@@ -140,7 +140,13 @@ defmodule Brama.FactsTest do
       for error <- [:closed, %{status: 504}],
           do: Brama.call(id, fn -> Process.sleep(5) && {:error, error} end)
 
-      part = GenServer.call(Brama.ConnectionManager.whereis({nil, id}), {:take, true}, :infinity)
+      part =
+        GenServer.call(
+          Brama.ConnectionManager.whereis({nil, id}),
+          {:take, {:regular, 0}},
+          :infinity
+        )
+
       :sys.resume(Brama.Cluster.Reporter)
 
       found =
@@ -151,7 +157,7 @@ defmodule Brama.FactsTest do
       assert found == if(adaptive, do: [{504, true}], else: [])
     end
 
-    permit = %Brama.Permit{slot: {nil, nil}, started: System.monotonic_time()}
+    permit = %Brama.Permit{slot: {nil, nil}, started: Clock.precise()}
 
     chosen =
       &Brama.Admission.Load.timed(
@@ -245,7 +251,14 @@ defmodule Brama.FactsTest do
     Brama.register(id, max_attempts: 2_000)
     :sys.suspend(Brama.Cluster.Reporter)
     for _ <- 1..100, status <- [502, 502, 503], do: Brama.failure(id, reason: {:http, status})
-    part = GenServer.call(Brama.ConnectionManager.whereis({nil, id}), {:take, true}, :infinity)
+
+    part =
+      GenServer.call(
+        Brama.ConnectionManager.whereis({nil, id}),
+        {:take, {:regular, 0}},
+        :infinity
+      )
+
     :sys.resume(Brama.Cluster.Reporter)
 
     statuses =
@@ -298,8 +311,8 @@ defmodule Brama.FactsTest do
         outcome = Outcome.prepare(Classifier.of_verdict(HTTP.error_handler(result.(status))))
         assert {outcome.class, outcome.details.retry_after_ms} == {"#{status}", 2_000}
 
-        assert outcome.hidden and
-                 String.ends_with?(outcome.details.reason, "HTTP status #{status}")
+        assert outcome.reason.hidden and
+                 String.ends_with?(outcome.reason.sent, "HTTP status #{status}")
       end
     end
 

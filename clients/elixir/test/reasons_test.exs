@@ -151,7 +151,7 @@ defmodule Brama.ReasonsTest do
           {{:timeout, {GenServer, :call, [self(), @marker]}}, "timeout"},
           {{:unexpected, 502, "econnrefused"}, "unexpected: HTTP status 502"}
         ] do
-      assert Outcome.prepare(Classifier.of_verdict({:failure, error})).details.reason == reason
+      assert Outcome.prepare(Classifier.of_verdict({:failure, error})).reason.sent == reason
     end
   end
 

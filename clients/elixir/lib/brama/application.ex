@@ -4,7 +4,7 @@ defmodule Brama.Application do
 
   alias Brama.ConnectionManager
   alias Brama.API.{CallerMonitor, Commands, Subscription}
-  alias Brama.Admission.{Backup, Callers, Gate, WorkQueue}
+  alias Brama.Admission.{Backup, Callers, Gate, Recorder, WorkQueue}
   alias Brama.Base.{Settings, Stalls, Telemetry}
   alias Brama.Session.{Cluster, Runtime}
   alias Brama.Transport.Nodes
@@ -22,12 +22,11 @@ defmodule Brama.Application do
     Cluster.create_table()
     ConnectionManager.create_table()
     Callers.create_table()
-    Brama.Admission.SlotOwner.create_table()
+    Recorder.Repeats.create_table()
     Gate.create_table()
     WorkQueue.create_tables()
     Backup.create_table()
     Stalls.create()
-    Telemetry.create_table()
     Telemetry.find()
 
     registry = %{id: Registry, start: {Subscription, :start_registry, [100]}, type: :supervisor}
@@ -57,6 +56,10 @@ defmodule Brama.Application do
     if Runtime.running?(), do: Brama.close(@close_timeout)
     state
   end
+
+  # Without this, a process could go on using a gate of the stopped application.
+  @impl true
+  def stop(_state), do: Gate.outdate()
 
   defp group(id, children) do
     options = [strategy: :rest_for_one, max_restarts: @max_restarts]

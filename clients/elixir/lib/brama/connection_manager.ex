@@ -8,7 +8,8 @@ defmodule Brama.ConnectionManager do
 
   alias Brama.{Log, Policy, Status}
   alias Brama.Admission.{Backup, Callers, Gate}
-  alias Brama.Base.{CallOptions, Name, Settings}
+  alias Brama.Admission.Recorder.Repeats
+  alias Brama.Base.{CallOptions, Clock, Name, Settings}
   alias Brama.Session.Circuit
 
   @cleanup %{cleanup_interval: 10_000, inactive_threshold: 86_400_000}
@@ -140,19 +141,24 @@ defmodule Brama.ConnectionManager do
   @impl true
   def handle_info(:cleanup, state) do
     threshold = state.config.inactive_threshold
-    for pid <- Gate.to_clean_up(threshold), do: send(pid, {:cleanup, threshold})
+
+    for {pid, since, waiting?} <- Gate.activity(),
+        waiting? or Clock.passed?(since && since + threshold),
+        do: send(pid, {:cleanup, threshold})
+
     {:noreply, schedule(state)}
   end
 
-  def handle_info({{:down, name}, _, :process, _, _}, state) do
+  def handle_info({{:down, name}, _, :process, pid, _}, state) do
+    Repeats.forget(pid)
     running(name)
     {:noreply, state}
   end
 
   defp forget_idle(count) when count > 0 do
-    busy = Callers.circuits()
-    idle = Enum.reject(Gate.by_idle_time(), fn {_since, pid} -> pid in busy end)
-    for {since, pid} <- Enum.take(idle, count), do: send(pid, {:forget, since})
+    busy = Callers.running()
+    idle = for {pid, since, false} <- Gate.activity(), since && !busy[pid], do: {since, pid}
+    for {since, pid} <- Enum.take(Enum.sort(idle), count), do: send(pid, {:forget, since})
   end
 
   defp forget_idle(_count), do: []

@@ -30,10 +30,8 @@ defmodule Brama.Outcome do
   # class or range under which a failure is counted. Of the `count` calls, `sampled` count as
   # consecutive. `was_slow` marks the end of a slow call.
   #
-  # `reason` is the term for this VM. `text` is that of `chosen`, or else of `reason`, once it is
-  # made. The fleet gets the `summary`, or else that text.
-  # The term is `hidden` from rejected callers if the program has chosen the reason, or if it is
-  # the message with which a database has refused a value.
+  # A failure has a `Brama.Outcome.Reason`. `Brama.Admission.Recorder.Repeats` sets `key` and
+  # `repeats`.
   #
   # `client_error?` marks a failure such as a 404, and `client_error_status` is the 4xx of a call
   # that counts as a success. `unrun` marks a lazy query that has not run. A verdict is `explicit`
@@ -46,15 +44,15 @@ defmodule Brama.Outcome do
   # `names`, `rejected_by` and `pool_timeout` come from `Brama.Outcome.Failure`, and `facts` from
   # `Brama.Outcome.Facts`. `class_facts` only repeat the class, so a report has them only together
   # with `duration_ms`.
-  defstruct [:kind, :reason, :chosen, :class, :rule, :generation, :permit_id, :rejected_by] ++
+  defstruct [:kind, :reason, :class, :rule, :generation, :permit_id, :rejected_by] ++
               [
                 client_error_status: nil,
                 unrun: false,
                 client_error?: false,
                 explicit: false,
                 abandoned_since: nil,
-                text: nil,
-                summary: nil,
+                key: nil,
+                repeats: nil,
                 facts: nil,
                 class_facts: nil,
                 duration_ms: nil,
@@ -63,7 +61,6 @@ defmodule Brama.Outcome do
                 count: 1,
                 sampled: 0,
                 was_slow: false,
-                hidden: false,
                 names: [],
                 pool_timeout: false
               ] ++
@@ -75,34 +72,12 @@ defmodule Brama.Outcome do
   def broken?(outcome),
     do: outcome.broken_after != nil and outcome.kind == :failures and not outcome.client_error?
 
-  # The reason of a failure that has no text yet, or `nil`.
-  @doc false
-  @spec unprepared(t()) :: Reason.t() | nil
-  def unprepared(%{kind: :failures, details: details} = outcome)
-      when not is_map_key(details, :reason) and (outcome.chosen != nil or outcome.reason != nil),
-      do: reason(outcome)
-
-  def unprepared(_outcome), do: nil
-
-  @doc false
-  @spec reason(t()) :: Reason.t()
-  def reason(outcome) do
-    reason = Reason.new(outcome.reason, outcome.chosen, outcome.class)
-    %{reason | hidden: outcome.hidden, summary: outcome.summary}
-  end
-
   # Gives a failure its text now, for one that other callers see before its report.
   @doc false
   @spec prepare(t()) :: t()
-  def prepare(outcome) do
-    case unprepared(outcome) do
-      nil ->
-        outcome
-
-      reason ->
-        text = Reason.text(reason, Reason.deadline())
-        details = Map.put(outcome.details, :reason, Reason.sent(reason, text))
-        %{outcome | text: text, details: details}
-    end
+  def prepare(%{reason: reason} = outcome) do
+    if Reason.pending?(reason),
+      do: %{outcome | reason: Reason.prepare(reason, Reason.deadline())},
+      else: outcome
   end
 end

@@ -6,7 +6,7 @@ defmodule Brama.Permit do
   # This struct is the ticket of an admitted call.
   #
   # `gate` has admitted the call, in `epoch`. `monitor` is set if the circuit tracks the call. The
-  # caller has asked at `asked_at`, in milliseconds, and was admitted at `started`, in native units.
+  # caller has asked at `asked_at`, in milliseconds, and was admitted at `started`, in nanoseconds.
   # `fallback` says that the call has a fallback.
   #
   # A probe has `expires`, and an `id` if the cluster has granted it. A `nested` call runs inside a
@@ -27,13 +27,13 @@ defmodule Brama.Permit do
 
   @doc false
   @spec admitted_at(t()) :: integer()
-  def admitted_at(permit), do: :erlang.convert_time_unit(permit.started, :native, :millisecond)
+  def admitted_at(permit), do: Clock.to_ms(permit.started)
 
   # Moves the times of a call forward, so that so many milliseconds do not count as its own.
   @doc false
   @spec skip(t(), integer()) :: t()
   def skip(permit, ms) do
-    started = permit.started + :erlang.convert_time_unit(ms, :millisecond, :native)
+    started = permit.started + ms * 1_000_000
     slow_at = permit.slow_at && permit.slow_at + ms
     %{permit | started: started, asked_at: permit.asked_at + ms, slow_at: slow_at}
   end

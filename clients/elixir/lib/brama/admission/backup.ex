@@ -27,7 +27,7 @@ defmodule Brama.Admission.Backup do
   def put(backup), do: :ets.insert(__MODULE__, {backup.name, backup})
 
   @spec get(Name.t()) :: t() | nil
-  def get(name), do: List.first(for {_, backup} <- :ets.lookup(__MODULE__, name), do: backup)
+  def get(name), do: :ets.lookup_element(__MODULE__, name, 2, nil)
 
   @spec delete(Name.t()) :: true
   def delete(name), do: :ets.delete(__MODULE__, name)

@@ -5,7 +5,7 @@ defmodule Brama.Admission.ClassRules do
   # declared policy until the first view arrives.
 
   alias Brama.{Outcome, Policy}
-  alias Brama.Admission.State
+  alias Brama.Admission.{State, View}
   alias Brama.Outcome.Classifier
 
   @spec classify(State.t(), Outcome.t()) :: Outcome.t()
@@ -17,7 +17,7 @@ defmodule Brama.Admission.ClassRules do
       not outcome.client_error? ->
         outcome
 
-      stated?(classes[outcome.rule]) ->
+      View.stated?(classes[outcome.rule]) ->
         %{outcome | client_error?: false}
 
       # The facts must not overrule the program.
@@ -31,14 +31,8 @@ defmodule Brama.Admission.ClassRules do
 
   @doc "For each class of a 4xx for which a user has a rule: whether that rule counts failures."
   @spec status_rules(State.t()) :: %{String.t() => boolean()}
-  def status_rules(circuit) do
-    for {"4" <> _ = class, rule} <- classes(circuit),
-        stated?(rule),
-        into: %{},
-        do: {class, rule["ignored"] != true}
-  end
-
-  defp stated?(rule), do: rule != nil and rule["implied"] != true
+  def status_rules(%{view: %{admit: :missing}} = circuit), do: View.status_rules(classes(circuit))
+  def status_rules(circuit), do: circuit.view.status_rules
 
   defp adaptive?(%{view: %{admit: :missing}} = circuit),
     do: Policy.to_wire(circuit.policy)["adaptive"] == true

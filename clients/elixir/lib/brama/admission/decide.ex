@@ -9,8 +9,8 @@ defmodule Brama.Admission.Decide do
   # cluster, as `id`.
 
   alias Brama.Permit
-  alias Brama.Admission.{Gate, LastKnownMode, Load, Permits, Probes, Reasons, RetryDelay}
-  alias Brama.Admission.{Registration, Running, Siblings, SlotOwner, State, Throttle, View}
+  alias Brama.Admission.{Callers, Gate, LastKnownMode, Load, Permits, Probes, Reasons, RetryDelay}
+  alias Brama.Admission.{Registration, Running, Siblings, State, Throttle, View}
   alias Brama.Admission.Gate.Publisher
   alias Brama.Admission.Readiness.Waiters
   alias Brama.Admission.Recorder.OfflineRecorder
@@ -217,7 +217,7 @@ defmodule Brama.Admission.Decide do
         caller =
           update_in(
             caller.permit.slot_owner,
-            &(&1 && SlotOwner.find(circuit.gate, caller.lineage))
+            &(&1 && Callers.slot_owner(circuit.gate, caller.lineage))
           )
 
         case decide(put_in(circuit.admission.waiting, rest), circuit.gate.admit, caller) do
@@ -399,7 +399,7 @@ defmodule Brama.Admission.Decide do
     # A monitored call ends even if its caller is killed. Only probes have `expires`.
     tracked? = fields[:expires] || Gate.tracks?(gate, caller.via)
     monitor = fields[:monitor] || if(tracked?, do: Process.monitor(pid))
-    times = [started: System.monotonic_time(), slow_at: Clock.deadline(gate.slow_ms)]
+    times = [started: Clock.precise(), slow_at: Clock.deadline(gate.slow_ms)]
 
     %Permit{} =
       permit = struct!(caller.permit, [epoch: gate.epoch, monitor: monitor] ++ times ++ fields)

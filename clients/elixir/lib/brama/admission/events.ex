@@ -8,7 +8,7 @@ defmodule Brama.Admission.Events do
   # with a filter go to that mailbox.
 
   alias Brama.Status
-  alias Brama.Base.{Mailbox, Name, Telemetry}
+  alias Brama.Base.{Clock, Mailbox, Name, Telemetry}
 
   @with_reason [:failure, :circuit_opened, :circuit_closed, :circuit_reset]
   # Other names by which a subscriber can ask for these events.
@@ -21,13 +21,35 @@ defmodule Brama.Admission.Events do
   @on_request ~w(condition_change condition_updated suspension_started suspension_ended
                  wrong_requests_started wrong_requests_ended unanswered_started unanswered_ended)a
 
-  @doc "The event for the end of a call that was admitted at the monotonic time `started`."
+  @doc "The event for the end of a call that was admitted at the precise time `started`."
   @spec call_stop(map(), :success | :failure | :ignored | :rejected, integer() | nil) ::
           Telemetry.event()
-  def call_stop(status, outcome, started) do
-    {[:brama, :call, :stop],
-     %{duration: if(started, do: System.monotonic_time() - started, else: 0)},
-     %{connection: status.identifier, scope: status.scope, outcome: outcome}}
+  def call_stop(%{identifier: identifier, scope: scope}, outcome, started) do
+    took = if started, do: Clock.precise() - started, else: 0
+
+    {[:brama, :call, :stop], %{duration: :erlang.convert_time_unit(took, :nanosecond, :native)},
+     %{connection: identifier, scope: scope, outcome: outcome}}
+  end
+
+  @doc "The data for the events of all successes in this status, except for their times."
+  @spec success_data(Status.t()) :: map()
+  def success_data(status),
+    do:
+      about(:success, %{status | failure_count: 0, last_success_time: nil}, status.state, %{}).data
+
+  @doc "Publishes a success with such data. Most calls end here, so it builds as little as it can."
+  @spec success(map(), integer(), integer() | nil) :: [Telemetry.event()]
+  def success(%{identifier: identifier, scope: scope} = data, time, started) do
+    subscribed? = subscribed?(:success)
+
+    if subscribed? or Telemetry.on?() do
+      about = %{connection: identifier, scope: scope, data: %{data | last_success_time: time}}
+      if subscribed?, do: deliver(:success, about, :own)
+      event = {[:brama, :connection, :success], %{system_time: :erlang.system_time()}, about}
+      [event, call_stop(data, :success, started)]
+    else
+      []
+    end
   end
 
   @doc "That event for a rejected call, with its causes."
@@ -73,27 +95,30 @@ defmodule Brama.Admission.Events do
   @spec notify(atom(), map()) :: [Telemetry.event()]
   def notify(type, %{data: data} = about) do
     deliver(type, about, :own)
-    state = if data[:previous_state] != data[:new_state], do: [:state_change], else: []
+    time = %{system_time: :erlang.system_time()}
 
+    for type <- [type | List.delete(groups(type, data), type)],
+        do: {[:brama, :connection, type], time, about}
+  end
+
+  # The wider types to which an event also belongs.
+  defp groups(type, data) do
     condition =
       if data[:condition] && type != :condition_updated, do: [:condition_change], else: []
 
-    for type <- [type | (state ++ condition) -- [type]],
-        do: {[:brama, :connection, type], %{system_time: System.system_time()}, about}
+    if data[:previous_state] != data[:new_state], do: [:state_change | condition], else: condition
   end
 
   # The event of a `:foreign` circuit goes only to subscribers that name it or its scope.
   defp deliver(type, about, origin) do
-    scopes = if about.scope == nil, do: [nil], else: [nil, Name.part(about.scope)]
-
     for topic <- [topic(type)],
-        :persistent_term.get({__MODULE__, topic}, false),
+        subscribed?(topic),
         connection <- [nil, Name.part(about.connection) || "nil"],
-        scope <- scopes,
+        scope <- Enum.uniq([nil, Name.part(about.scope)]),
         origin == :own or connection != nil or scope != nil,
         {_, {owner, wanted, mailbox}} <- lookup({topic, connection, scope}),
         name = name(type, about.data, wanted) do
-      event = Map.merge(about, %{event: name, timestamp: Brama.Base.Clock.now()})
+      event = Map.merge(about, %{event: name, timestamp: Clock.now()})
 
       if mailbox,
         do: Mailbox.push(mailbox, {:event, event}, "the filter of a subscription"),
@@ -108,7 +133,14 @@ defmodule Brama.Admission.Events do
   search without a result costs as much as the rest of a call.
   """
   @spec expect_subscribers(:success | :failure | :other) :: :ok
-  def expect_subscribers(topic), do: :persistent_term.put({__MODULE__, topic}, true)
+  def expect_subscribers(topic), do: :persistent_term.put(flag(topic), true)
+
+  defp subscribed?(topic), do: :persistent_term.get(flag(topic), false)
+
+  # An atom is a much faster key than a tuple.
+  defp flag(:success), do: __MODULE__.Success
+  defp flag(:failure), do: __MODULE__.Failure
+  defp flag(_other), do: __MODULE__.Other
 
   defp lookup(key) do
     Registry.lookup(Brama.Subscribers, key)
@@ -125,9 +157,6 @@ defmodule Brama.Admission.Events do
   defp name(type, _data, nil) when type in @on_request, do: nil
   defp name(type, _data, nil), do: type
 
-  defp name(type, data, wanted) do
-    change = if data[:previous_state] != data[:new_state], do: :state_change
-    condition = if data[:condition] && type != :condition_updated, do: :condition_change
-    Enum.find([type, @aliases[type], change, condition], &(&1 in List.wrap(wanted)))
-  end
+  defp name(type, data, wanted),
+    do: Enum.find([type, @aliases[type] | groups(type, data)], &(&1 in List.wrap(wanted)))
 end

@@ -13,8 +13,9 @@ defmodule Brama.Admission.Gate do
   #   - `pause` is not the last pause of the VM.
   #   - They would reject a call at `counts_at` or later, which the shadow breaker must count.
   #
-  # Each call copies the gate, so `status` has the term of an error only while all calls are
-  # rejected.
+  # A process keeps the last gate that it has read until any gate changes. Other calls copy the gate
+  # from ETS, so `status` has the term of an error only while all calls are rejected. While all
+  # calls are admitted, `status` is the data for the event of a success.
 
   alias Brama.Status
   alias Brama.Admission.{Decide, Readiness, WorkQueue}
@@ -30,17 +31,15 @@ defmodule Brama.Admission.Gate do
   @retired -(2 ** 62)
   # The indexes in `shared`: the rejected and the ignored calls, the time of the last success, the
   # count of successes that wakes the process, whether a report waits, since when the circuit is
-  # idle, whether the log knows of rejections, whether the VM has forgotten the circuit, the running
-  # calls of `Brama.call/3`, and whether one has begun since the last report.
-  @counters %{rejected: 1, ignored: 2}
+  # idle, whether the log knows of rejections, and whether the VM has forgotten the circuit.
+  @rejected 1
+  @ignored 2
   @last_success 3
   @wake_at 4
   @waiting 5
   @idle_since 6
   @rejecting 7
   @forgotten 8
-  @running 9
-  @begun 10
   # The value at `@rejecting` is 0 at first. The first rejected call tells the circuit's process,
   # which tells the log.
   @told_circuit 1
@@ -50,40 +49,59 @@ defmodule Brama.Admission.Gate do
 
   @spec new() :: t()
   def new,
-    do: %__MODULE__{
-      pid: self(),
-      successes: :atomics.new(1, []),
-      shared: :atomics.new(10, [])
-    }
+    do: %__MODULE__{pid: self(), successes: :atomics.new(1, []), shared: :atomics.new(8, [])}
 
   @spec create_table() :: :ets.table()
-  def create_table, do: :ets.new(__MODULE__, [:named_table, :public, read_concurrency: true])
+  def create_table do
+    # The version outlasts the application, as do the gates that processes keep.
+    if !:persistent_term.get(__MODULE__, nil),
+      do: :persistent_term.put(__MODULE__, :atomics.new(1, []))
 
-  @spec lookup(Name.t()) :: t() | nil
-  def lookup(name) do
-    case :ets.lookup(__MODULE__, name) do
-      [{_name, gate}] -> gate
-      [] -> nil
+    :ets.new(__MODULE__, [:named_table, :public, read_concurrency: true])
+  end
+
+  @doc "Makes all processes read their gates again."
+  @spec outdate() :: :ok
+  def outdate, do: :atomics.add(:persistent_term.get(__MODULE__), 1, 1)
+
+  @doc "Like `lookup/1`, but it keeps the gate in the calling process."
+  @spec fetch(Name.t()) :: t() | nil
+  def fetch(name) do
+    version = :atomics.get(:persistent_term.get(__MODULE__), 1)
+
+    case Process.get(__MODULE__) do
+      {^version, ^name, gate} -> gate
+      _ -> tap(lookup(name), &Process.put(__MODULE__, {version, name, &1}))
     end
   end
 
-  @spec delete(Name.t()) :: true
+  @spec lookup(Name.t()) :: t() | nil
+  def lookup(name), do: :ets.lookup_element(__MODULE__, name, 2, nil)
+
+  @spec delete(Name.t()) :: :ok
   def delete(name) do
     for {_, gate} <- :ets.take(__MODULE__, name), do: WorkQueue.delete(name, gate.pid)
-    true
+    outdate()
   end
 
   @spec circuits() :: [{Name.t(), pid()}]
   def circuits, do: :ets.select(__MODULE__, [{{:"$1", %{pid: :"$2"}}, [], [{{:"$1", :"$2"}}]}])
 
-  @doc "The circuits that have calls to collect or report, or have had none for `threshold` ms."
-  @spec to_clean_up(non_neg_integer()) :: [pid()]
-  def to_clean_up(threshold) do
-    latest = Clock.now() - threshold
+  @doc """
+  For the cleanup: each circuit, since when it is idle, and whether it has calls to collect or to
+  report. The time is `nil` if the circuit must not be removed.
+  """
+  @spec activity() :: [{pid(), integer() | nil, boolean()}]
+  def activity do
+    # Select only these three fields, so that the rest of each gate is not copied.
+    gate = %{pid: :"$1", successes: :"$2", shared: :"$3"}
 
-    for {pid, successes, shared} <- counters(),
-        waiting?(successes, shared) or :atomics.get(shared, @idle_since) <= latest,
-        do: pid
+    for {pid, successes, shared} <-
+          :ets.select(__MODULE__, [{{:_, gate}, [], [{{:"$1", :"$2", :"$3"}}]}]) do
+      waiting? = Enum.any?([@waiting, @rejected, @ignored], &(:atomics.get(shared, &1) != 0))
+      since = with @never <- :atomics.get(shared, @idle_since), do: nil
+      {pid, since, waiting? or :atomics.get(successes, 1) != 0}
+    end
   end
 
   @doc "Informs the cleanup. `idle_since` is `nil` if the circuit must not be removed."
@@ -92,17 +110,6 @@ defmodule Brama.Admission.Gate do
     if waiting?, do: WorkQueue.add(gate.pid)
     :atomics.put(gate.shared, @waiting, if(waiting?, do: 1, else: 0))
     :atomics.put(gate.shared, @idle_since, idle_since || @never)
-  end
-
-  @doc "The circuits that may be removed, the one that is idle for longest first."
-  @spec by_idle_time() :: [{integer(), pid()}]
-  def by_idle_time do
-    Enum.sort(
-      for {pid, successes, shared} <- counters(),
-          since = :atomics.get(shared, @idle_since),
-          since != @never and not waiting?(successes, shared),
-          do: {since, pid}
-    )
   end
 
   @doc "Ends the counting for a circuit that stops, unless a success has come meanwhile."
@@ -115,29 +122,13 @@ defmodule Brama.Admission.Gate do
   @spec forgotten?(t()) :: boolean()
   def forgotten?(gate), do: :atomics.get(gate.shared, @forgotten) == 1
 
-  defp counters do
-    # Select only these three fields, so that the rest of each gate is not copied.
-    gate = %{pid: :"$1", successes: :"$2", shared: :"$3"}
-    :ets.select(__MODULE__, [{{:_, gate}, [], [{{:"$1", :"$2", :"$3"}}]}])
-  end
-
-  defp waiting?(successes, shared) do
-    :atomics.get(successes, 1) != 0 or :atomics.get(shared, @counters.rejected) != 0 or
-      :atomics.get(shared, @counters.ignored) != 0 or :atomics.get(shared, @waiting) != 0
-  end
-
   @spec size() :: non_neg_integer()
   def size, do: :ets.info(__MODULE__, :size)
 
-  @doc "Writes a changed gate into ETS. Only rejected callers need the current failure count."
-  @spec publish(t(), t(), Name.t()) :: term()
-  def publish(gate, old, name) do
-    old =
-      if old.admit == :all,
-        do: put_in(old.status.failure_count, gate.status.failure_count),
-        else: old
-
-    if gate != old, do: :ets.insert(__MODULE__, {name, gate})
+  @spec publish(t(), Name.t()) :: :ok
+  def publish(gate, name) do
+    :ets.insert(__MODULE__, {name, gate})
+    outdate()
   end
 
   @doc "Whether the circuit's process must monitor a call that is no probe."
@@ -145,52 +136,32 @@ defmodule Brama.Admission.Gate do
   # A caller of `Brama.acquire/2` can exit before it reports the end.
   def tracks?(gate, via), do: via == :acquire or (via == :call and gate.slow_ms != nil)
 
-  @spec begin_call(t()) :: :ok
-  def begin_call(%{shared: shared} = gate) do
-    :atomics.add(shared, @running, 1)
-    # A call that hangs has no outcome which would ask for a report.
-    if :atomics.exchange(shared, @begun, 1) == 0, do: WorkQueue.add(gate.pid)
-    :ok
-  end
-
-  @spec end_call(t()) :: :ok
-  def end_call(gate), do: :atomics.sub(gate.shared, @running, 1)
-
-  @doc "The running calls of `Brama.call/3`. The next one that begins asks for a regular report."
-  @spec running(t()) :: non_neg_integer()
-  def running(gate) do
-    :atomics.put(gate.shared, @begun, 0)
-    max(:atomics.get(gate.shared, @running), 0)
-  end
-
-  @doc "Counts a success. Returns false, and counts none, if the epoch of this gate is over."
-  @spec count_success(t()) :: boolean()
-  def count_success(gate) do
-    note_success(gate)
-    count = :atomics.add_get(gate.successes, 1, 1)
+  @doc "Counts a success and returns its time. If this gate's epoch is over, it returns `nil`."
+  @spec count_success(t()) :: integer() | nil
+  def count_success(%{successes: successes, shared: shared} = gate) do
+    time = note_success(gate)
+    count = :atomics.add_get(successes, 1, 1)
 
     # The circuit's process does not know of this count, and at `@wake_at` a report can be due.
     if count == 1, do: WorkQueue.add(gate.pid)
-    if count == :atomics.get(gate.shared, @wake_at), do: send(gate.pid, :collect)
-    count > 0
+    if count == :atomics.get(shared, @wake_at), do: send(gate.pid, :collect)
+    if count > 0, do: time
   end
 
-  @spec note_success(t()) :: :ok
+  @spec note_success(t()) :: integer()
   def note_success(gate),
-    do: :atomics.put(gate.shared, @last_success, :erlang.system_time(:millisecond))
+    do: tap(:erlang.system_time(:millisecond), &:atomics.put(gate.shared, @last_success, &1))
 
-  @doc "Whether a call of this VM has succeeded after the millisecond of this monotonic time."
+  @doc "Whether a call of this VM has succeeded after the millisecond of this precise time."
   @spec succeeded_since?(t(), integer() | nil) :: boolean()
   def succeeded_since?(_gate, nil), do: false
 
   def succeeded_since?(gate, time),
-    do:
-      last_success(gate) >
-        System.convert_time_unit(time + System.time_offset(), :native, :millisecond)
+    do: last_success(gate) > Clock.to_ms(time + System.time_offset(:nanosecond))
 
   @spec count(t(), :rejected | :ignored) :: :ok
   def count(gate, kind) do
-    if :atomics.add_get(gate.shared, @counters[kind], 1) == 1, do: WorkQueue.add(gate.pid)
+    if :atomics.add_get(gate.shared, index(kind), 1) == 1, do: WorkQueue.add(gate.pid)
     :ok
   end
 
@@ -236,7 +207,10 @@ defmodule Brama.Admission.Gate do
 
   @spec take(t(), :successes | :rejected | :ignored) :: integer()
   def take(gate, :successes), do: :atomics.exchange(gate.successes, 1, 0)
-  def take(gate, kind), do: :atomics.exchange(gate.shared, @counters[kind], 0)
+  def take(gate, kind), do: :atomics.exchange(gate.shared, index(kind), 0)
+
+  defp index(:rejected), do: @rejected
+  defp index(:ignored), do: @ignored
 
   @doc "Begins another epoch. Also returns the last successes of the old one."
   @spec renew(t(), tuple()) :: {integer(), t()}

@@ -5,29 +5,23 @@ defmodule Brama.Admission.Link do
 
   alias Brama.Base.Name
 
-  @doc "The id of the cluster, or `nil` before its first answer."
-  @callback cluster_id() :: String.t() | nil
+  @doc """
+  What the session knows about the cluster:
 
-  @doc "Whether this VM has lost the cluster, and decides alone."
-  @callback offline?() :: boolean()
-
-  @doc "Whether all nodes refuse connections."
-  @callback down?() :: boolean()
+    * `:id`: the cluster's id, or `nil` before its first answer.
+    * `:offline`: whether this VM has lost the cluster, and decides alone.
+    * `:down`: whether all nodes refuse connections.
+    * `:sessions`: the ids under which this VM has lately reported. A suspension names one of them.
+    * `:max_share`: the largest share of its calls, from 0 to 1, that this client may sample.
+    * `:extra_wait`: the time that a busy node adds to the client's timeouts for the cluster.
+  """
+  @callback get(:id | :offline | :down | :sessions | :max_share | :extra_wait) :: term()
 
   @doc "Whether the client is in touch with a node without a quorum."
   @callback can_learn_modes?() :: boolean()
 
-  @doc "The ids under which this VM has lately sent reports. A suspension names one of them."
-  @callback sessions() :: [String.t()]
-
-  @doc "The largest share of its calls, from 0 to 1, that this client may sample."
-  @callback max_share() :: number()
-
   @doc "The time between two regular reports."
   @callback report_interval() :: pos_integer()
-
-  @doc "The time that a busy node adds to the client's timeouts for the cluster."
-  @callback extra_wait() :: non_neg_integer()
 
   @doc "A call waits this long for a view, so the node search must give up on silent nodes sooner."
   @callback need_view_within(non_neg_integer()) :: term()

@@ -75,7 +75,7 @@ defmodule Brama.Admission.OfflineBreaker do
     do: rate(%{breaker | failures: 0, runs: %{}}, outcome)
 
   def record(%{state: :closed} = breaker, %{kind: :failures, rule: nil} = outcome) do
-    breaker = %{breaker | failures: breaker.failures + 1}
+    breaker = %{breaker | failures: breaker.failures + outcome.count}
     limit = breaker.rules.max_attempts
     if limit && breaker.failures >= limit, do: open(breaker), else: rate(breaker, outcome)
   end

@@ -95,7 +95,7 @@ defmodule Brama.Admission.Outcomes do
   end
 
   defp release_error(%{details: %{reason: %Reason{} = reason}} = item),
-    do: put_in(item.details.reason, Reason.sent(reason, Reason.text_at_once(reason)))
+    do: put_in(item.details.reason, Reason.prepare(reason, :now).sent)
 
   defp release_error(item), do: item
 
@@ -113,7 +113,7 @@ defmodule Brama.Admission.Outcomes do
     period = period(outcomes, view, cutoff) || item(outcome)
     # For a rate, a client error counts as a success.
     kind = if outcome.client_error?, do: :successes, else: outcome.kind
-    %{outcomes | period: put(period, %{outcome | kind: kind, details: %{}})}
+    %{outcomes | period: put(period, %{outcome | kind: kind, details: %{}, reason: nil})}
   end
 
   defp add_to_period(outcomes, _outcome, _view, _cutoff), do: outcomes
@@ -192,7 +192,7 @@ defmodule Brama.Admission.Outcomes do
         result_classes: classify(item.result_classes, outcome.class, outcome.count),
         consecutive: summarize(item.consecutive, kind, outcome.sampled),
         client_errors: classify(item.client_errors, outcome.client_error_status, outcome.count),
-        details: Map.merge(item.details, outcome.details),
+        details: item.details |> Map.merge(outcome.details) |> put_reason(outcome.reason),
         rule: if(kind == :failures, do: outcome.rule, else: item.rule),
         slow: item.slow or outcome.was_slow
     }
@@ -202,6 +202,11 @@ defmodule Brama.Admission.Outcomes do
 
   defp put(item, %{kind: kind, count: count}),
     do: %{item | summary: increase(item.summary, kind, count), slow: item.slow or kind == :slow}
+
+  defp put_reason(details, %{sent: sent}) when sent != nil, do: Map.put(details, :reason, sent)
+
+  defp put_reason(details, reason),
+    do: if(Reason.pending?(reason), do: Map.put(details, :reason, reason), else: details)
 
   defp summarize(summary, _kind, 0), do: summary
 

@@ -41,7 +41,7 @@ defmodule Brama.Admission.Permits do
   @doc "Waits for a random time, so that not all clients of a large fleet ask at once."
   @spec delay(State.t()) :: State.t()
   def delay(circuit) do
-    case circuit.link.extra_wait() do
+    case circuit.link.get(:extra_wait) do
       0 -> circuit
       most -> pause(circuit, State.epoch(circuit), :rand.uniform(most))
     end

@@ -9,7 +9,6 @@ defmodule Brama.Admission.Reasons do
   # Texts are made in other processes, so they can arrive in any order. Many errors also have the
   # same text in the cluster. Entries are therefore sorted by `id`, the order of their failures.
 
-  alias Brama.Outcome
   alias Brama.Admission.State
   alias Brama.Base.{Clock, Text}
   alias Brama.Outcome.Reason
@@ -29,16 +28,6 @@ defmodule Brama.Admission.Reasons do
   # For so many milliseconds, a failure can be the cause of rejections that begin.
   @recent 60_000
 
-  defp add_failure(entries, reason, text) do
-    entry = entry(text, reason.term, reason.hidden)
-    add(entries, %{entry | sent: Reason.sent(reason, text), failed_at: Clock.now()}, reason.id)
-  end
-
-  defp add_command(entries, nil), do: entries
-
-  defp add_command(entries, {text, term}),
-    do: add(entries, entry(text, term, false), System.unique_integer([:monotonic]))
-
   @doc "A reason of another VM stands for itself."
   @spec find(t(), String.t() | nil) :: entry()
   def find(entries, sent), do: Enum.find(entries, &(&1.sent == sent)) || entry(sent, sent, false)
@@ -53,8 +42,10 @@ defmodule Brama.Admission.Reasons do
 
   defp recent?(entry), do: entry.failed_at != nil and Clock.now() - entry.failed_at <= @recent
 
-  defp add(entries, entry, id),
-    do: [%{entry | id: id} | entries] |> Enum.sort_by(& &1.id, :desc) |> Enum.take(@max_entries)
+  defp add(circuit, entry) do
+    entries = Enum.sort_by([entry | circuit.reasons], & &1.id, :desc)
+    %{circuit | reasons: Enum.take(entries, @max_entries)}
+  end
 
   defp entry(text, term, hidden?) do
     shown = shown(text, term, hidden?)
@@ -79,32 +70,34 @@ defmodule Brama.Admission.Reasons do
 
   @doc "Remembers the reason of a command that goes to the cluster."
   @spec expect(State.t(), {String.t(), term()} | nil) :: State.t()
-  def expect(circuit, reason), do: update_in(circuit.reasons, &add_command(&1, reason))
+  def expect(circuit, nil), do: circuit
 
-  @doc "Sets the reason of the last failure. A text that is not made yet comes by `prepared/3`."
-  @spec put_failure(State.t(), Outcome.t()) :: State.t()
-  def put_failure(circuit, %{details: %{reason: %Reason{} = reason}}),
-    do: put_in(circuit.reports.unprepared, reason)
+  def expect(circuit, {text, term}),
+    do: add(circuit, %{entry(text, term, false) | id: System.unique_integer([:monotonic])})
 
-  def put_failure(circuit, outcome), do: put_text(circuit, Outcome.reason(outcome), outcome.text)
+  @doc "Sets the reason of the last failure. A text that is not made yet comes by `prepared/2`."
+  @spec put_failure(State.t(), Reason.t()) :: State.t()
+  def put_failure(circuit, reason) do
+    if Reason.pending?(reason),
+      do: put_in(circuit.reports.unprepared, reason),
+      else: circuit |> remember(reason) |> put_sent(reason.sent)
+  end
 
-  @doc "Takes the text of a reason, which the process that sends the reports has now made."
-  @spec prepared(State.t(), Reason.t(), String.t()) :: State.t()
-  def prepared(%{reports: %{unprepared: %{id: id}}} = circuit, %{id: id} = reason, text),
-    do: put_text(circuit, reason, text)
+  @doc "Takes a reason whose text the process that sends the reports has now made."
+  @spec prepared(State.t(), Reason.t()) :: State.t()
+  def prepared(%{reports: %{unprepared: %{id: id}}} = circuit, %{id: id} = reason),
+    do: put_failure(circuit, reason)
 
   # The text is that of an earlier failure, so the status stays as it is. While all calls are
   # rejected, the text is dropped, so that it cannot push the reason of those rejections out of
   # `reasons`.
-  def prepared(%{gate: %{admit: :none}} = circuit, _reason, _text), do: circuit
-  def prepared(circuit, reason, text), do: remember(circuit, reason, text)
+  def prepared(%{gate: %{admit: :none}} = circuit, _reason), do: circuit
+  def prepared(circuit, reason), do: remember(circuit, reason)
 
-  @spec put_text(State.t(), Reason.t(), String.t() | nil) :: State.t()
-  def put_text(circuit, reason, text),
-    do: circuit |> remember(reason, text) |> put_sent(Reason.sent(reason, text))
-
-  defp remember(circuit, reason, text),
-    do: update_in(circuit.reasons, &add_failure(&1, reason, text))
+  defp remember(circuit, reason) do
+    entry = entry(reason.text, reason.term, reason.hidden)
+    add(circuit, %{entry | id: reason.id, sent: reason.sent, failed_at: Clock.now()})
+  end
 
   @doc "Sets the reason in the status to a text that the cluster knows."
   @spec put_sent(State.t(), String.t() | nil) :: State.t()

@@ -13,7 +13,7 @@ defmodule Brama.Admission.Recorder do
   alias Brama.Admission.{ClassRules, Events, Gate, Outcomes, Reasons, ShadowBreaker}
   alias Brama.Admission.{State, Streams, Unanswered}
   alias Brama.Admission.Recorder.{ConsecutiveFailures, OfflineRecorder, RateAlarm, ReportBuffer}
-  alias Brama.Admission.Recorder.Sampler
+  alias Brama.Admission.Recorder.{Repeats, Sampler}
   alias Brama.Base.{Clock, Telemetry}
 
   defstruct [
@@ -27,6 +27,7 @@ defmodule Brama.Admission.Recorder do
     :rate_reported_until,
     # The `Brama.Outcome.Reason` of the last failure, until its text is made outside this process.
     :unprepared,
+    # The failure whose repeats callers can count themselves.
     :repeats,
     :load,
     outcomes: %Outcomes{},
@@ -52,33 +53,32 @@ defmodule Brama.Admission.Recorder do
   @spec new() :: t()
   def new, do: %__MODULE__{outdated: Clock.stamp()}
 
-  @doc "Records the failures of the fast path, and what callers have counted at the gate."
+  @doc "Records what callers have counted. They count no repeated failure after a success."
   @spec collect(State.t()) :: State.t()
-  def collect(%{reports: %{repeats: %{} = repeats}} = circuit),
-    do:
-      put_in(circuit.reports.repeats, nil)
-      |> OfflineRecorder.feed_shadow(repeats)
-      |> ReportBuffer.store(repeats)
-      |> collect()
+  def collect(%{reports: %{repeats: %{} = repeats}, gate: gate} = circuit) do
+    {outcome, time} = Repeats.close(repeats)
+    put_in(circuit.reports.repeats, nil) |> add(outcome, time, gate.epoch) |> collect()
+  end
 
-  def collect(%{gate: gate} = circuit),
-    do:
-      Enum.reduce(
-        [:successes, :ignored, :rejected],
-        circuit,
-        &collect(&2, gate, &1, Gate.take(gate, &1))
-      )
+  def collect(%{gate: gate} = circuit) do
+    for kind <- [:successes, :ignored, :rejected], reduce: circuit do
+      circuit -> collect(circuit, gate, kind, Gate.take(gate, kind))
+    end
+  end
 
   @doc "Records `count` outcomes of one kind that callers have counted at `gate`."
   @spec collect(State.t(), Gate.t(), atom(), non_neg_integer()) :: State.t()
   def collect(circuit, _gate, _kind, 0), do: circuit
 
-  def collect(circuit, gate, kind, count) do
-    outcome = %Outcome{kind: kind, count: count}
+  def collect(circuit, gate, kind, count),
+    do: add(circuit, %Outcome{kind: kind, count: count}, Gate.last_success(gate), gate.epoch)
 
+  defp add(circuit, %{count: 0}, _time, _epoch), do: circuit
+
+  defp add(circuit, outcome, time, epoch) do
     update_in(circuit.reports.unanswered, &Unanswered.note(&1, outcome))
-    |> note(outcome, Gate.last_success(gate))
-    |> record(outcome, gate.epoch)
+    |> note(outcome, time)
+    |> record(outcome, epoch)
   end
 
   @doc "Records the end of one call, and tells subscribers. Returns its events for telemetry."
@@ -86,7 +86,8 @@ defmodule Brama.Admission.Recorder do
           {[Telemetry.event()], State.t()}
   def finish(circuit, outcome, epoch, started) do
     circuit = update_in(circuit.reports.unanswered, &Unanswered.note(&1, outcome))
-    %{kind: kind} = outcome = ClassRules.classify(circuit, outcome)
+    reason = outcome.reason && %{outcome.reason | id: System.unique_integer([:monotonic])}
+    %{kind: kind} = outcome = ClassRules.classify(circuit, %{outcome | reason: reason})
 
     name =
       Map.get(%{successes: :success, completed: :success, failures: :failure}, kind, :ignored)
@@ -112,23 +113,20 @@ defmodule Brama.Admission.Recorder do
   defp note(circuit, %{kind: :failures} = outcome, time) do
     circuit = put_in(circuit.status.last_failure_time, time)
 
-    if circuit.gate.admit == :none,
+    if circuit.gate.admit == :none or outcome.reason == nil,
       do: circuit,
-      else: Reasons.put_failure(circuit, outcome)
+      else: Reasons.put_failure(circuit, outcome.reason)
   end
 
   defp note(circuit, _outcome, _time), do: circuit
 
-  @doc """
-  Tells subscribers of an outcome, unless it changes the state, which has its own event. So the
-  event of an outcome that begins a hold waits for the cluster's answer.
-  """
-  @spec announce(State.t(), atom(), Outcome.t(), State.t()) :: {[Telemetry.event()], State.t()}
-  def announce(circuit, :ignored, _outcome, _before), do: {[], circuit}
-  def announce(circuit, _type, %{first_item: true}, _before), do: {[], circuit}
+  # Tells subscribers of an outcome, unless it changes the state, which has its own event. So the
+  # event of an outcome that begins a hold waits for the cluster's answer.
+  defp announce(circuit, :ignored, _outcome, _before), do: {[], circuit}
+  defp announce(circuit, _type, %{first_item: true}, _before), do: {[], circuit}
 
-  def announce(circuit, type, outcome, before) do
-    status = %{State.status(circuit) | reason: outcome.reason}
+  defp announce(circuit, type, outcome, before) do
+    status = %{State.status(circuit) | reason: outcome.reason && outcome.reason.term}
     event = fn -> Events.publish(type, status, status.state, outcome.metadata) end
 
     cond do

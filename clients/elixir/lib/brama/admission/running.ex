@@ -7,7 +7,7 @@ defmodule Brama.Admission.Running do
   # For lost time, see "Stalls" in docs/internals/protocol.md.
 
   alias Brama.{Outcome, Permit}
-  alias Brama.Admission.{ClassRules, Decide, Gate, Load, Probes, Recorder, SlotOwner, State}
+  alias Brama.Admission.{Callers, ClassRules, Decide, Gate, Load, Probes, Recorder, State}
   alias Brama.Admission.Streams
   alias Brama.Admission.Siblings.Cancellations
   alias Brama.Base.{Clock, Telemetry}
@@ -197,7 +197,7 @@ defmodule Brama.Admission.Running do
     epoch = if paused? and not ignored?, do: {nil, 0, :none}, else: permit.epoch
 
     if permit.slot_owner && ClassRules.classify(circuit, outcome).kind == :failures,
-      do: SlotOwner.count_failure(permit.slot_owner)
+      do: Callers.count_failure(permit.slot_owner)
 
     Recorder.finish(circuit, outcome, epoch || State.epoch(circuit), permit.started)
   end
@@ -210,7 +210,6 @@ defmodule Brama.Admission.Running do
         circuit
 
       %{permit: permit, request: %{via: :call, lineage: [pid | _], starter: starter}} ->
-        Gate.end_call(circuit.gate)
         abandon(circuit, permit, Failure.of_exit(reason, pid, starter))
 
       %{permit: permit, request: %{via: via}, first_item_at: nil}

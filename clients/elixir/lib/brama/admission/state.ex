@@ -84,36 +84,23 @@ defmodule Brama.Admission.State do
   @spec new(Backup.t(), module()) :: t()
   def new(backup, link) do
     circuit = %__MODULE__{name: backup.name, link: link, gate: Gate.new(), active_at: Clock.now()}
-
-    circuit = %{
-      circuit
-      | reports: Recorder.new(),
-        admission: Decide.new(),
-        pause: Stalls.last_pause()
-    }
-
-    circuit = Registration.declare(circuit, backup)
+    circuit = %{circuit | reports: Recorder.new(), admission: Decide.new()}
+    circuit = Registration.declare(%{circuit | pause: Stalls.last_pause()}, backup)
 
     if Settings.get().standalone,
       do: decide_locally(%{circuit | breaker: backup.breaker}, :standalone),
       else:
-        %{circuit | cluster_id: link.cluster_id()}
-        |> set_offline(link.offline?())
+        %{circuit | cluster_id: link.get(:id)}
+        |> set_offline(link.get(:offline))
         |> LastKnownMode.await()
   end
 
   @spec backup(t()) :: Backup.t()
   def backup(circuit) do
-    breaker = if circuit.local == :standalone, do: circuit.breaker
+    backup =
+      struct!(Backup, Map.take(circuit, ~w(name status policy follows options declared breaker)a))
 
-    struct!(
-      Backup,
-      Map.put(
-        Map.take(circuit, [:name, :status, :policy, :follows, :options, :declared]),
-        :breaker,
-        breaker
-      )
-    )
+    if circuit.local == :standalone, do: backup, else: %{backup | breaker: nil}
   end
 
   @doc """
@@ -328,7 +315,8 @@ defmodule Brama.Admission.State do
   end
 
   # Nothing waits for the cluster while all nodes refuse connections.
-  defp over?(circuit, until), do: until != nil and (Clock.passed?(until) or circuit.link.down?())
+  defp over?(circuit, until),
+    do: until != nil and (Clock.passed?(until) or circuit.link.get(:down))
 
   @doc "After a pause of the VM, calls wait for a view of a new stream."
   @spec notice_pause(t()) :: t()
@@ -506,7 +494,7 @@ defmodule Brama.Admission.State do
   # Opens the offline breaker if the suspension is new and names this client.
   defp suspend(circuit, suspension) do
     cond do
-      !suspension or not Enum.any?(circuit.link.sessions(), &(&1 in suspension["sessions"])) ->
+      !suspension or not Enum.any?(circuit.link.get(:sessions), &(&1 in suspension["sessions"])) ->
         circuit
 
       # Its message can change.
@@ -603,7 +591,7 @@ defmodule Brama.Admission.State do
       ),
       do:
         circuit
-        |> Reasons.put_text(reason, Reason.text_at_once(reason))
+        |> Reasons.put_failure(Reason.prepare(reason, :now))
         |> put_breaker(breaker, event)
 
   def put_breaker(%{breaker: previous, status: status} = circuit, breaker, event) do

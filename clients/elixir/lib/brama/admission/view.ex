@@ -9,7 +9,8 @@ defmodule Brama.Admission.View do
   alias Brama.Base.Clock
 
   defstruct [:tag, :generation, :reason, :retry_at, :mode, :ramp, :hold_after, :slow_ms, :limit] ++
-              [:shedding, admit: :missing, revision: 0, classes: %{}, report: %{}, offline: %{}]
+              [:shedding, admit: :missing, revision: 0, classes: %{}, report: %{}, offline: %{}] ++
+              [status_rules: %{}]
 
   @type t :: %__MODULE__{}
 
@@ -33,10 +34,24 @@ defmodule Brama.Admission.View do
       hold_after: positive(wire["hold_after"]),
       slow_ms: positive(wire["slow_ms"]),
       classes: wire["classes"] || %{},
+      status_rules: status_rules(wire["classes"] || %{}),
       report: Map.reject(wire["report"] || %{}, fn {_, value} -> value === 0 end),
       offline: offline(wire["offline"])
     }
   end
+
+  @doc "See `Brama.Admission.ClassRules.status_rules/1`."
+  @spec status_rules(map()) :: %{String.t() => boolean()}
+  def status_rules(classes) do
+    for {"4" <> _ = class, rule} <- classes,
+        stated?(rule),
+        into: %{},
+        do: {class, rule["ignored"] != true}
+  end
+
+  @doc "Whether a user has written this rule for a class, and the cluster has not implied it."
+  @spec stated?(map() | nil) :: boolean()
+  def stated?(rule), do: rule != nil and rule["implied"] != true
 
   @doc "How many failures in a row begin a hold. The class `nil` stands for the general rule."
   @spec hold_after(t(), String.t() | nil) :: pos_integer() | nil

@@ -1,11 +1,13 @@
 defmodule Brama.API.Call do
   @moduledoc false
-  # The part of a guarded call that runs in the calling process. Successes of a closed circuit and
-  # rejections of an open one need only the gate. All else asks the circuit's process.
+  # The part of a guarded call that runs in the calling process. Successes and repeated failures of
+  # a closed circuit, and rejections of an open one, send no message. All else asks the circuit's
+  # process.
 
   alias Brama.{ConnectionManager, Decorator, Outcome, Permit, Status}
   alias Brama.API.{Deadline, Producer, Steps}
-  alias Brama.Admission.{Callers, Events, Gate, Load, SlotOwner}
+  alias Brama.Admission.{Callers, Events, Gate, Load}
+  alias Brama.Admission.Recorder.Repeats
   alias Brama.Base.{CallOptions, Clock, Name, Stalls, Telemetry}
   alias Brama.Outcome.{Classifier, Lazy, Response, Unseen}
   alias Brama.Session.Circuit
@@ -16,7 +18,7 @@ defmodule Brama.API.Call do
   @doc "`stream?` says that the program has declared the call to be a stream."
   @spec run(Brama.id(), (-> term()), keyword(), boolean()) :: term()
   def run(identifier, fun, opts, stream?) do
-    asked = System.monotonic_time()
+    asked = Clock.precise()
 
     case acquire(identifier, opts, if(stream?, do: :stream, else: :call), asked) do
       {:ok, permit} -> guard(permit, fun, opts[:error_handler], stream?)
@@ -50,8 +52,7 @@ defmodule Brama.API.Call do
 
   defp guard(%{options: options} = permit, fun, own_handler, stream?) do
     error_handler = own_handler || (&Decorator.default_error_handler/1)
-    outer = Callers.enter(permit)
-    Gate.begin_call(permit.gate)
+    cell = Callers.enter(permit)
 
     try do
       ending =
@@ -65,12 +66,12 @@ defmodule Brama.API.Call do
       end
     catch
       kind, cause ->
-        leave(permit, outer)
-        finish(permit, Classifier.of_raise(kind, cause, __STACKTRACE__, permit.options))
+        Callers.leave(cell)
+        finish(permit, raised(permit, kind, cause, __STACKTRACE__))
         :erlang.raise(kind, cause, __STACKTRACE__)
     else
       {result, outcome} ->
-        leave(permit, outer)
+        Callers.leave(cell)
         part = Lazy.part(result)
 
         if Lazy.stream?(part, stream?) and undecided?(result, outcome, error_handler) do
@@ -121,7 +122,7 @@ defmodule Brama.API.Call do
     do: release(permit, :ignore)
 
   defp on_stream({:raised, kind, cause, stacktrace}, permit, _success),
-    do: finish(permit, Classifier.of_raise(kind, cause, stacktrace, permit.options))
+    do: finish(permit, raised(permit, kind, cause, stacktrace))
 
   # Prepares a call that can get items, and can end in another process.
   defp detach(permit), do: %{permit | items: :atomics.new(1, []), span: Telemetry.span()}
@@ -137,11 +138,6 @@ defmodule Brama.API.Call do
          Circuit.call(gate.pid, {:item, permit.monitor, gate.down}, false),
        do: :ok,
        else: :atomics.put(items, 1, 1)
-  end
-
-  defp leave(permit, outer) do
-    Gate.end_call(permit.gate)
-    Callers.leave(outer)
   end
 
   defp of_result(result, handler, permit) do
@@ -182,14 +178,13 @@ defmodule Brama.API.Call do
 
   @spec acquire(Brama.id(), keyword()) :: {:ok, Permit.t()} | {:error, Status.t()}
   def acquire(identifier, opts) do
-    with {:ok, permit} <- acquire(identifier, opts, :acquire, System.monotonic_time()),
+    with {:ok, permit} <- acquire(identifier, opts, :acquire, Clock.precise()),
          do: {:ok, detach(permit)}
   end
 
   defp acquire(identifier, opts, via, asked) do
     name = Name.new(identifier, opts)
-
-    gate = Gate.lookup(name)
+    gate = Gate.fetch(name)
 
     if gate && not begins_to_follow?(gate, opts) do
       admit(permit(gate, opts, asked), take_permit(name), via)
@@ -201,12 +196,12 @@ defmodule Brama.API.Call do
       end
 
       with {:ok, permit} <- acquire(identifier, opts, via, asked),
-           do: {:ok, %{permit | started: System.monotonic_time()}}
+           do: {:ok, %{permit | started: Clock.precise()}}
     end
   end
 
   # The first use of a circuit can have come without its policy.
-  defp begins_to_follow?(%{follows: true}, _opts), do: false
+  defp begins_to_follow?(gate, opts) when opts == [] or gate.follows == true, do: false
 
   defp begins_to_follow?(gate, opts) do
     opts[:follow_deployment] == true or
@@ -215,11 +210,10 @@ defmodule Brama.API.Call do
 
   @spec available?(Name.t()) :: boolean()
   def available?(name) do
-    with %Gate{} = gate <- Gate.lookup(name),
+    with %Gate{} = gate <- Gate.fetch(name),
          {:ok, permit} <-
-           admit(permit(gate, [], System.monotonic_time()), take_permit(name), :available) do
-      Process.put({__MODULE__, name}, permit)
-      if permit.slot && !permit.monitor, do: Callers.hold(name, %{permit | gate: nil})
+           admit(permit(gate, [], Clock.precise()), take_permit(name), :available) do
+      Callers.hold(name, permit)
       true
     else
       _ -> false
@@ -229,7 +223,7 @@ defmodule Brama.API.Call do
   @doc "Ends the call that `available?/1` has admitted, or else reports one of the current epoch."
   @spec report(Name.t(), Outcome.verdict()) :: :ok | {:error, :not_found}
   def report(name, verdict) do
-    case {Gate.lookup(name), take_permit(name)} do
+    case {Gate.fetch(name), take_permit(name)} do
       {nil, _} ->
         {:error, :not_found}
 
@@ -254,40 +248,60 @@ defmodule Brama.API.Call do
   @spec release(Permit.t(), Outcome.verdict()) :: :ok
   def release(permit, verdict), do: finish(permit, outcome(verdict, permit, false))
 
-  # Only an adaptive circuit has slots.
+  defp outcome(:success, _permit, _explicit?), do: %Outcome{kind: :successes}
+
   defp outcome(verdict, %{gate: gate} = permit, explicit?) do
-    verdict
-    |> Response.for_circuit(gate.slot != nil, gate.status_rules)
-    |> Classifier.of_verdict(permit.options)
-    |> Map.replace!(:explicit, explicit?)
+    Repeats.outcome(permit, {verdict, explicit?}, fn ->
+      # Only an adaptive circuit has slots.
+      verdict
+      |> Response.for_circuit(gate.slot != nil, gate.status_rules)
+      |> Classifier.of_verdict(permit.options)
+      |> Map.replace!(:explicit, explicit?)
+    end)
   end
 
-  defp finish(%Permit{gate: gate} = permit, outcome) do
-    if permit.monitor == nil, do: Load.finish(permit, outcome)
+  defp raised(permit, kind, cause, stacktrace) do
+    error = Exception.normalize(kind, cause, stacktrace)
+    classify = fn -> Classifier.of_raise(kind, error, permit.options) end
+    Repeats.outcome(permit, {:raised, kind, error}, classify)
+  end
 
-    plain? =
-      permit.monitor == nil and gate.admit == :all and not permit.nested and
-        outcome.metadata == %{} and outcome.client_error_status == nil and
-        not Clock.passed?(permit.slow_at)
+  defp finish(%{gate: gate, monitor: monitor, span: span} = permit, outcome) do
+    if monitor == nil, do: Load.finish(permit, outcome)
 
     events =
-      cond do
-        plain? and outcome.kind == :successes and Gate.count_success(gate) ->
-          status = %{gate.status | failure_count: 0, last_success_time: Gate.last_success(gate)}
+      count(permit, outcome) ||
+        tell_circuit(gate, %{permit | gate: nil}, Load.timed(outcome, permit))
 
-          Events.publish(:success, status, status.state) ++
-            [Events.call_stop(status, :success, permit.started)]
-
-        plain? and outcome.kind == :ignored ->
-          Gate.count(gate, :ignored)
-          [Events.call_stop(gate.status, :ignored, permit.started)]
-
-        true ->
-          tell_circuit(gate, %{permit | gate: nil}, Load.timed(outcome, permit))
-      end
-
-    Telemetry.execute(events, permit.span)
+    Telemetry.execute(events, span)
   end
+
+  # Counts the outcome without a message and returns its events, or `nil` if the circuit needs it.
+  defp count(
+         %{monitor: nil, nested: false, gate: %{admit: :all} = gate, started: started} = permit,
+         %{kind: kind, metadata: metadata, client_error_status: nil} = outcome
+       )
+       when map_size(metadata) == 0 do
+    case not Clock.passed?(permit.slow_at) and kind do
+      :successes ->
+        if time = Gate.count_success(gate), do: Events.success(gate.status, time, started)
+
+      :failures ->
+        if status = Repeats.count(permit, outcome),
+          do:
+            Events.publish(:failure, status, status.state) ++
+              [Events.call_stop(status, :failure, started)]
+
+      :ignored ->
+        Gate.count(gate, :ignored)
+        [Events.call_stop(gate.status, :ignored, started)]
+
+      _slow ->
+        nil
+    end
+  end
+
+  defp count(_permit, _outcome), do: nil
 
   defp tell_circuit(gate, permit, outcome) do
     case Circuit.call(gate.pid, {:release, permit, outcome}, :gone) do
@@ -316,10 +330,7 @@ defmodule Brama.API.Call do
   @spec forget(Name.t()) :: :ok
   def forget(name), do: name |> take_permit() |> cancel()
 
-  defp take_permit(name) do
-    with %Permit{slot: {_, _}} = permit <- Process.delete({__MODULE__, name}),
-         do: tap(permit, fn _ -> Callers.hold(name, nil) end)
-  end
+  defp take_permit(name), do: Callers.hold(name, nil)
 
   defp cancel(%Permit{monitor: monitor} = permit) when monitor != nil,
     do: release(permit, :ignore)
@@ -328,17 +339,18 @@ defmodule Brama.API.Call do
   defp cancel(_), do: :ok
 
   defp permit(gate, opts, asked) do
-    now = :erlang.convert_time_unit(asked, :native, :millisecond)
+    %{admit: admit, epoch: epoch, options: options, slot: slot, slow_ms: slow_ms} = gate
+    now = Clock.to_ms(asked)
 
     %Permit{
       gate: gate,
-      epoch: gate.epoch,
+      epoch: epoch,
       asked_at: now,
       started: asked,
-      slot_owner: gate.slot && SlotOwner.find(gate, Callers.lineage()),
-      slow_at: gate.slow_ms && now + gate.slow_ms,
-      fallback: gate.admit != :all and is_function(opts[:fallback]),
-      options: CallOptions.merge(gate.options, opts)
+      slot_owner: slot && Callers.slot_owner(gate, Callers.lineage()),
+      slow_at: slow_ms && now + slow_ms,
+      fallback: admit != :all and is_function(opts[:fallback]),
+      options: CallOptions.merge(options, opts)
     }
   end
 
@@ -376,14 +388,14 @@ defmodule Brama.API.Call do
 
   # The fast path. The gate has a cached result of the list in `Brama.Admission.Decide`.
   defp decide(gate, permit, via) do
-    final? =
-      not (gate.probing or gate.throttled) and gate.pause == Stalls.last_pause(permit.asked_at)
+    %{admit: admit, probing: probing?, throttled: throttled?, pause: pause, slot: slot} = gate
+    final? = not (probing? or throttled?) and pause == Stalls.last_pause(permit.asked_at)
 
     cond do
-      final? and gate.admit == :all and not Gate.tracks?(gate, via) ->
-        {:ok, Load.begin(permit, gate.slot)}
+      final? and admit == :all and not Gate.tracks?(gate, via) ->
+        {:ok, Load.begin(permit, slot)}
 
-      final? and gate.admit == :none and not Clock.passed?(min(gate.retry_at, gate.counts_at)) ->
+      final? and admit == :none and not Clock.passed?(min(gate.retry_at, gate.counts_at)) ->
         Gate.reject(gate, gate.retry_at && max(Clock.left(gate.retry_at), 1))
 
       true ->

@@ -4,7 +4,7 @@ defmodule Brama.API.CallerMonitor do
   # tells the circuit, because the caller can no longer report the outcome.
   use GenServer
 
-  alias Brama.Admission.{Callers, Load, SlotOwner}
+  alias Brama.Admission.{Callers, Load}
   alias Brama.Outcome.Failure
 
   @spec start_link(term()) :: GenServer.on_start()
@@ -27,10 +27,9 @@ defmodule Brama.API.CallerMonitor do
   def handle_info({:DOWN, _, :process, pid, reason}, nil) do
     for permit <- Callers.take_held(pid), do: Load.finish(permit, nil)
 
-    for {starter, {circuit, %{monitor: nil} = permit}} <- Callers.take_calls(pid),
+    for {starter, circuit, permit} <- Callers.take_calls(pid),
         do: send(circuit, {:abandoned, permit, Failure.of_exit(reason, pid, starter)})
 
-    SlotOwner.forget(pid)
     {:noreply, nil}
   end
 end

@@ -4,7 +4,8 @@ defmodule Brama.API.Deadline do
   # the function runs in a task. It shares the caller's process dictionary as far as a copy can.
 
   # The entries that describe one process.
-  @private [:"$ancestors", :"$callers", :"$initial_call", Brama.Admission.Callers]
+  @private [:"$ancestors", :"$callers", :"$initial_call", :brama_held] ++
+             [Brama.Admission.Callers, Brama.Admission.Gate]
 
   @doc "Exceptions, throws and exits of `fun` reach the caller unchanged."
   @spec run((-> term()), pos_integer() | nil) :: {:ok, term()} | :timeout
@@ -58,9 +59,7 @@ defmodule Brama.API.Deadline do
 
   @doc "The entries of the process dictionary that a task can share."
   @spec dictionary() :: map()
-  def dictionary, do: Map.reject(Map.new(Process.get()), &private?(elem(&1, 0)))
-
-  defp private?(key), do: key in @private or match?({Brama.API.Call, _name}, key)
+  def dictionary, do: Map.drop(:maps.from_list(Process.get()), @private)
 
   # A connection or a table of the task ends with it.
   defp bound?([first | rest]), do: bound?(first) or bound?(rest)

@@ -7,6 +7,14 @@ defmodule Brama.Base.Clock do
   @spec now() :: integer()
   def now, do: :erlang.monotonic_time(:millisecond)
 
+  @doc "The time in nanoseconds, for the duration of a call."
+  @spec precise() :: integer()
+  def precise, do: :erlang.monotonic_time(:nanosecond)
+
+  @doc "The millisecond of a precise time. `System.convert_time_unit/3` would need a big integer."
+  @spec to_ms(integer()) :: integer()
+  def to_ms(precise), do: Integer.floor_div(precise, 1_000_000)
+
   @spec deadline(integer() | nil) :: deadline()
   def deadline(duration), do: duration && now() + duration
 

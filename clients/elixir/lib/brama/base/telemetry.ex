@@ -14,19 +14,13 @@ defmodule Brama.Base.Telemetry do
   @typedoc "The arguments of `:telemetry.execute/3`."
   @type event :: {[atom()], map(), map()}
 
-  @spec create_table() :: :ets.table()
-  def create_table, do: :ets.new(__MODULE__, [:named_table, :public, read_concurrency: true])
-
   # Telemetry is no dependency, so nothing else orders its start before the first event.
   @spec find() :: :ok
   def find do
     _ = Application.ensure_all_started(:telemetry)
+    telemetry = if Code.ensure_loaded?(:telemetry), do: :telemetry
     {_, tracer} = :persistent_term.get(__MODULE__, {nil, nil})
-
-    :persistent_term.put(
-      __MODULE__,
-      {if(Code.ensure_loaded?(:telemetry), do: :telemetry), tracer}
-    )
+    :persistent_term.put(__MODULE__, {telemetry, tracer})
   end
 
   @doc "From now on, `record` also gets each event, together with its span."
@@ -55,29 +49,30 @@ defmodule Brama.Base.Telemetry do
     {telemetry, tracer} = :persistent_term.get(__MODULE__)
     with {_, record} <- tracer, do: Enum.each(events, &record.(&1, span || span()))
 
-    if telemetry do
-      for {name, measurements, metadata} <- events,
-          do: telemetry.execute(name, measurements, metadata)
+    emit = fn {name, measurements, metadata} ->
+      telemetry.execute(name, measurements, metadata)
     end
 
-    :ok
+    if telemetry, do: :lists.foreach(emit, events), else: :ok
   end
+
+  @doc "Whether an event can have a handler."
+  @spec on?() :: boolean()
+  def on?, do: not match?({nil, nil}, :persistent_term.get(__MODULE__))
 
   @doc "Runs the handlers later, in the order of the events."
   @spec defer([event()]) :: :ok
   def defer(events) do
-    if events != [] and :persistent_term.get(__MODULE__) != {nil, nil},
-      do: Mailbox.push(mailbox(), {__MODULE__, events}, "a telemetry handler")
+    if events != [] and on?(),
+      do: Mailbox.push(:persistent_term.get(@name), {__MODULE__, events}, "a telemetry handler")
 
     :ok
   end
 
-  defp mailbox, do: :ets.lookup_element(__MODULE__, :mailbox, 2)
-
   @impl true
   def init(nil) do
     mailbox = Mailbox.new()
-    :ets.insert(__MODULE__, mailbox: mailbox)
+    :persistent_term.put(@name, mailbox)
     {:ok, mailbox}
   end
 

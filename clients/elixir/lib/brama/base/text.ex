@@ -20,7 +20,9 @@ defmodule Brama.Base.Text do
     end
   end
 
-  def of(atom, limit) when is_atom(atom), do: atom |> Atom.to_string() |> of(limit)
+  def of(atom, limit) when is_atom(atom),
+    do: with(text when byte_size(text) > limit <- Atom.to_string(atom), do: of(text, limit))
+
   def of(number, limit) when is_integer(number), do: number |> Integer.to_string() |> of(limit)
   def of(term, limit), do: term |> describe() |> of(limit)
 

@@ -5,7 +5,7 @@ defmodule Brama.Outcome.Classifier do
 
   alias Brama.{Log, Outcome}
   alias Brama.Base.{CallOptions, Settings, Text}
-  alias Brama.Outcome.{ClientErrors, Facts, Failure, Refusal, Response, Summary}
+  alias Brama.Outcome.{ClientErrors, Facts, Failure, Reason, Response}
 
   @max_metadata_bytes 2_048
   @max_retry_after 30 * 86_400_000
@@ -21,7 +21,8 @@ defmodule Brama.Outcome.Classifier do
 
   def of_verdict({:failure, reason, opts}, options) do
     stated? = is_binary(reason) and opts[:stated] != false
-    Enum.reduce(opts, failure(reason, reason, opts[:class], options, stated?), &option/2)
+    outcome = failure(reason, %Reason{term: reason, stated: stated?}, opts[:class], options)
+    Enum.reduce(opts, outcome, &option/2)
   end
 
   def of_verdict(other, _) do
@@ -30,31 +31,28 @@ defmodule Brama.Outcome.Classifier do
   end
 
   @doc "The outcome of a call that has raised, thrown or exited. It runs the program's code too."
-  @spec of_raise(:error | :exit | :throw, term(), Exception.stacktrace(), CallOptions.t()) ::
-          Outcome.t()
-  def of_raise(kind, cause, stacktrace, options) do
-    error = Exception.normalize(kind, cause, stacktrace)
+  @spec of_raise(:error | :exit | :throw, term(), CallOptions.t()) :: Outcome.t()
+  def of_raise(kind, error, options) do
     reason = if is_exception(error), do: Text.describe(error), else: {kind, error}
-    failure(error, reason, nil, options, false)
+    failure(error, %Reason{term: reason, raised: {error}}, nil, options)
   end
 
   @doc "The outcome of a call whose process has exited, for a cause of `Failure.of_exit/3`."
   @spec of_exit(term()) :: Outcome.t()
   def of_exit(:cancelled), do: of_verdict(:ignore)
-  def of_exit(:timeout), do: Outcome.prepare(failure(:timeout, :timeout, :timeout, %{}, true))
+  def of_exit(:timeout), do: Outcome.prepare(of_verdict({:failure, :timeout, class: :timeout}))
 
   def of_exit({:crashed, error}) do
     class = Failure.class(error)
-    found = Facts.search(error)
-    type = summary(error, found) || Text.type(error, class && Text.of(class))
+    type = Reason.summary(error) || Text.type(error, class && Text.of(class))
     text = "the calling process has crashed: " <> type
 
     if Failure.unrelated_to_dependency?(error),
       do: ignored(error),
       else:
         text
-        |> failure(text, class, %{}, true)
-        |> with_findings(error, found)
+        |> failure(%Reason{term: text, stated: true}, class, %{})
+        |> with_findings(error, Facts.search(error))
         |> Outcome.prepare()
   end
 
@@ -81,7 +79,7 @@ defmodule Brama.Outcome.Classifier do
 
   defp rule(_classes, _class), do: nil
 
-  defp failure(error, reason, named, options, stated?) do
+  defp failure(error, reason, named, options) do
     named = named || choose(options, :classify, error)
     found = Facts.search(error)
 
@@ -92,16 +90,9 @@ defmodule Brama.Outcome.Classifier do
       class =
         with class when class != nil <- named || Failure.class(error), do: Text.of(class, 64)
 
-      chosen = choose(options, :reason, error)
-      response = if chosen == nil, do: Failure.without_body(error)
-      refusal = if chosen == nil and response == nil, do: Refusal.without_values(error)
-
       outcome = %Outcome{
         kind: :failures,
-        reason: reason,
-        chosen: chosen || response || refusal,
-        summary: if(chosen == nil and not stated?, do: summary(error, found)),
-        hidden: chosen != nil or (refusal != nil and is_binary(reason)),
+        reason: %{reason | chosen: choose(options, :reason, error), class: class},
         class: class,
         class_facts: if(class == "timeout", do: %{timeout: true})
       }
@@ -109,10 +100,6 @@ defmodule Brama.Outcome.Classifier do
       if named, do: outcome, else: with_findings(outcome, error, found)
     end
   end
-
-  # An atom is a literal of the program, so the fleet can have it.
-  defp summary(error, found),
-    do: if(not is_atom(error) and Settings.get().reasons == :type, do: Summary.of(error, found))
 
   defp with_findings(outcome, error, found) do
     facts = if not Settings.get().standalone, do: Facts.to_report(found, outcome.class)
@@ -157,8 +144,8 @@ defmodule Brama.Outcome.Classifier do
 
   # `Brama.Outcome.Response` sets this option. Rejected callers must not get another caller's
   # response.
-  defp option({:response, kind}, outcome) when kind in [:failed, :forbidden],
-    do: %{outcome | hidden: true}
+  defp option({:response, kind}, %{kind: :failures} = outcome) when kind in [:failed, :forbidden],
+    do: put_in(outcome.reason.hidden, true)
 
   defp option({:response, %{headers: _} = response}, %{kind: :successes} = outcome),
     do: %{outcome | client_error_status: Response.status(response)}

@@ -42,6 +42,16 @@ defmodule Brama.Outcome.Facts do
     do: if(code = Databases.code(message), do: search(%{code: code}), else: %{})
 
   def search(error) do
+    normalized = Shape.normalize(error)
+    if Shape.bare?(normalized), do: of_bare(normalized), else: search_chains(error)
+  end
+
+  defp of_bare(error) do
+    facts = if trouble = Shape.trouble(error), do: %{trouble => true}, else: %{}
+    if type = Shape.type(error), do: Map.put(facts, :types, [type]), else: facts
+  end
+
+  defp search_chains(error) do
     {chains, cut?} = Chains.of(error)
     members = chains |> Enum.map(&of_chain/1) |> merge_equal()
 

@@ -7,7 +7,7 @@ defmodule Brama.Session.Circuit do
   # gate. So a caller's outcomes stay in order, and its next call sees their effect.
   use GenServer, restart: :temporary
 
-  alias Brama.{Outcome, Status}
+  alias Brama.Status
   alias Brama.Admission.{Backup, Decide, Events, Gate, LastKnownMode, OfflineBreaker, Permits}
   alias Brama.Admission.{Reasons, Recorder, Registration, Running, Siblings, State, Streams}
   alias Brama.Admission.WorkQueue
@@ -15,6 +15,7 @@ defmodule Brama.Session.Circuit do
   alias Brama.Admission.Readiness.Waiters
   alias Brama.Admission.Recorder.{ConsecutiveFailures, Repeats, ReportBuffer}
   alias Brama.Base.{Clock, Settings}
+  alias Brama.Outcome.Reason
   alias Brama.Session.{CircuitLink, NodeSearch, RejectionLog, Watcher}
   alias Brama.Transport.Nodes
 
@@ -57,134 +58,111 @@ defmodule Brama.Session.Circuit do
     {:stop, :normal, :ok, circuit}
   end
 
-  def handle_call({:release, permit, outcome} = request, from, before) do
-    case Repeats.count(before, permit, outcome) do
-      {events, circuit} -> {:reply, events, back_up(circuit, before)}
-      nil -> serve(request, from, before)
-    end
-  end
-
-  def handle_call(request, from, before), do: serve(request, from, before)
-
-  defp serve(request, from, before) do
+  def handle_call(request, from, before) do
     case request(request, from, prepare(before)) do
-      {:reply, reply, circuit} ->
+      {reply, circuit} ->
         {:noreply, circuit, timeout} = settle(back_up(circuit, before))
-        {:reply, reply, circuit, timeout}
+        {:reply, reply, invite_repeats(request, reply, circuit), timeout}
 
       circuit ->
         settle(back_up(circuit, before))
     end
   end
 
+  defp invite_repeats({:release, _, %{kind: :failures} = outcome}, events, circuit)
+       when is_list(events),
+       do: Repeats.open(circuit, outcome)
+
+  defp invite_repeats(_request, _reply, circuit), do: circuit
+
   @impl true
-  def handle_info({:cleanup, threshold}, before) do
+  def handle_info(message, before) do
     circuit = prepare(before)
 
-    if Clock.passed?(circuit.active_at + threshold) and removable?(circuit) do
+    if ends?(message, circuit) do
       remove(circuit, :connection_removed)
       {:stop, :normal, circuit}
     else
-      settle(back_up(circuit, before))
+      message |> info(circuit) |> back_up(before) |> settle()
     end
   end
 
-  def handle_info({:forget, since}, before) do
-    circuit = prepare(before)
+  defp ends?({:cleanup, threshold}, circuit),
+    do: Clock.passed?(circuit.active_at + threshold) and removable?(circuit)
 
-    if circuit.active_at == since and forgettable?(circuit) and Gate.forget(circuit.gate) do
-      remove(circuit, :connection_removed)
-      {:stop, :normal, circuit}
-    else
-      settle(back_up(circuit, before))
-    end
-  end
+  defp ends?({:forget, since}, circuit),
+    do: circuit.active_at == since and forgettable?(circuit) and Gate.forget(circuit.gate)
 
-  def handle_info(message, circuit),
-    do: message |> info(prepare(circuit)) |> back_up(circuit) |> settle()
+  defp ends?(_message, _circuit), do: false
 
+  # Returns `{reply, circuit}`, or only the circuit if the reply comes later.
   defp request({:admit, request}, from, circuit), do: Decide.enqueue(circuit, from, request)
 
   defp request({:adopt, monitor, request}, _, circuit),
-    do: {:reply, :ok, Running.adopt(circuit, monitor, request)}
+    do: {:ok, Running.adopt(circuit, monitor, request)}
 
   defp request({:release, permit, outcome}, _, circuit) do
-    reason = Outcome.unprepared(outcome)
-
     # Rejected callers get the text of the failure that stops them.
-    if reason && ConsecutiveFailures.can_stop_calls?(circuit, outcome) do
-      {:reply, :needs_text, circuit}
-    else
-      outcome = if reason, do: put_in(outcome.details[:reason], reason), else: outcome
-      {events, circuit} = Running.release(circuit, permit, outcome)
-      {:reply, events, circuit}
-    end
+    if Reason.pending?(outcome.reason) and ConsecutiveFailures.can_stop_calls?(circuit, outcome),
+      do: {:needs_text, circuit},
+      else: Running.release(circuit, permit, outcome)
   end
 
-  defp request({:await_reader, request, outcome}, _, circuit) do
-    {key, circuit} = Running.await_reader(circuit, request, outcome)
-    {:reply, key, circuit}
-  end
+  defp request({:await_reader, request, outcome}, _, circuit),
+    do: Running.await_reader(circuit, request, outcome)
 
   defp request({:read, key, lineage}, _, circuit),
-    do: {:reply, :ok, Running.read(circuit, key, lineage)}
+    do: {:ok, Running.read(circuit, key, lineage)}
 
-  defp request({:item, key, down?}, _, circuit) do
-    {more?, circuit} = Streams.item(circuit, key, down?)
-    {:reply, more?, circuit}
-  end
+  defp request({:item, key, down?}, _, circuit), do: Streams.item(circuit, key, down?)
 
   defp request({:fallback_failed, request, rejected_at}, _, circuit),
-    do: {:reply, :ok, Siblings.note_rejection(circuit, request, rejected_at)}
+    do: {:ok, Siblings.note_rejection(circuit, request, rejected_at)}
 
   defp request(:give_up, _, circuit) do
     {count, circuit} = ReportBuffer.give_up(circuit)
-    {:reply, count, Waiters.wake(circuit, :closed)}
+    {count, Waiters.wake(circuit, :closed)}
   end
 
-  defp request(:wanted, _, circuit), do: {:reply, Registration.wanted(circuit, :watch), circuit}
-  defp request(:cutoff, _, circuit), do: {:reply, ReportBuffer.cutoff(circuit), circuit}
+  defp request(:wanted, _, circuit), do: {Registration.wanted(circuit, :watch), circuit}
+  defp request(:cutoff, _, circuit), do: {ReportBuffer.cutoff(circuit), circuit}
 
   defp request({:configure, changes}, _, circuit),
-    do: {:reply, :ok, State.configure(circuit, changes)}
+    do: {:ok, State.configure(circuit, changes)}
 
-  defp request({:take, regular?}, _, circuit) do
-    {part, circuit} = ReportBuffer.take(circuit, regular?)
-    {:reply, part, circuit}
-  end
+  defp request({:take, kind}, _, circuit), do: ReportBuffer.take(circuit, kind)
 
   defp request({:declare, %{status: status} = backup}, _, circuit) do
     if circuit.view.admit == :missing and (circuit.seen > 0 or circuit.refusal != nil) do
       Events.announce(:registration, status, status.state)
-      {:reply, :ok, Registration.declare(circuit, backup)}
+      {:ok, Registration.declare(circuit, backup)}
     else
       # A guarded call that has come first has no options for the circuit.
       options = if circuit.declared, do: circuit.options, else: backup.options
       circuit = Registration.follow(%{circuit | declared: true, options: options}, backup)
-      {:reply, :already_registered, circuit}
+      {:already_registered, circuit}
     end
   end
 
   defp request({:follow, backup}, _, circuit),
-    do: {:reply, :ok, Registration.follow(circuit, backup)}
+    do: {:ok, Registration.follow(circuit, backup)}
 
   defp request(:registered, from, %{refusal: nil} = circuit), do: request(:status, from, circuit)
-  defp request(:registered, _, circuit), do: {:reply, {:error, circuit.refusal}, circuit}
+  defp request(:registered, _, circuit), do: {{:error, circuit.refusal}, circuit}
 
   defp request(:status, _, circuit) do
     status = State.status(circuit)
 
-    {:reply, {:ok, if(circuit.breaker, do: Status.local_condition(status), else: status)},
-     circuit}
+    {{:ok, if(circuit.breaker, do: Status.local_condition(status), else: status)}, circuit}
   end
 
   defp request({:status, wire}, _, circuit) do
     status = circuit.status |> Status.merge(wire) |> Status.condition(wire)
-    {:reply, {:ok, Reasons.own_reason(status, circuit)}, circuit}
+    {{:ok, Reasons.own_reason(status, circuit)}, circuit}
   end
 
   defp request(:shared?, _, circuit),
-    do: {:reply, circuit.seen > 0 and circuit.refused_until == nil, circuit}
+    do: {circuit.seen > 0 and circuit.refused_until == nil, circuit}
 
   defp request({:switch, event, reason, expiry}, _, %{breaker: breaker} = circuit) do
     breaker =
@@ -195,23 +173,20 @@ defmodule Brama.Session.Circuit do
       end
 
     circuit = Reasons.put_command(%{circuit | active_at: Clock.now()}, reason)
-    {:reply, :ok, State.put_breaker(circuit, breaker, event)}
+    {:ok, State.put_breaker(circuit, breaker, event)}
   end
 
   defp request({:expect, event, reason}, _, circuit) do
     # Under a mode, a command changes only the state underneath.
     shadowed? = circuit.view.mode != nil and event != :connection_unregistered
     silent? = shadowed? or circuit.view.admit == :missing or not Settings.get().stream
-    {:reply, :ok, Reasons.expect(%{circuit | expected: if(not silent?, do: event)}, reason)}
+    {:ok, Reasons.expect(%{circuit | expected: if(not silent?, do: event)}, reason)}
   end
 
-  defp request({:await, :close, until}, from, circuit),
-    do:
-      request(
-        {:await, :exit, until},
-        from,
-        circuit |> Running.close() |> Permits.give_back() |> Waiters.wake(:closed)
-      )
+  defp request({:await, :close, until}, from, circuit) do
+    circuit = circuit |> Running.close() |> Permits.give_back() |> Waiters.wake(:closed)
+    request({:await, :exit, until}, from, circuit)
+  end
 
   defp request({:await, condition, until}, from, circuit) do
     circuit =
@@ -229,23 +204,19 @@ defmodule Brama.Session.Circuit do
   defp info({:view_without_quorum, cluster_id, wire}, circuit),
     do: LastKnownMode.note(circuit, cluster_id, wire)
 
-  defp info(:surveyed, circuit),
-    do: LastKnownMode.end_wait(circuit)
+  defp info(:surveyed, circuit), do: LastKnownMode.end_wait(circuit)
 
   defp info({:cluster, id}, circuit), do: State.set_cluster(circuit, id)
   defp info({:offline, offline}, circuit), do: State.set_offline(circuit, offline)
   defp info({:answered, mark, count}, circuit), do: Recorder.answered(circuit, mark, count)
-  defp info({:prepared, reason, text}, circuit), do: Reasons.prepared(circuit, reason, text)
+  defp info({:prepared, reason}, circuit), do: Reasons.prepared(circuit, reason)
   defp info({:notes, register, notes}, circuit), do: Registration.answer(circuit, register, notes)
   defp info({:permit, result}, circuit), do: Permits.answer(circuit, result)
   defp info({:slow, monitor}, circuit), do: Running.slow(circuit, monitor)
   defp info({:unread, key}, circuit), do: Running.unread(circuit, key)
   defp info({:waited, key}, circuit), do: Decide.waited(circuit, key)
 
-  defp info({:abandoned, permit, cause}, circuit) do
-    Gate.end_call(circuit.gate)
-    Running.abandon(circuit, permit, cause)
-  end
+  defp info({:abandoned, permit, cause}, circuit), do: Running.abandon(circuit, permit, cause)
 
   defp info({:add_waiter, pid, address, seen}, circuit),
     do: Waiters.add(circuit, pid, address, seen)
@@ -274,7 +245,7 @@ defmodule Brama.Session.Circuit do
     if type == circuit.expected, do: %{circuit | expected: nil}, else: circuit
   end
 
-  # `:collect`, `:down` and `:timeout` only wake the process.
+  # The other messages, such as `:collect`, `:down` and `:timeout`, only wake the process.
   defp info(_message, circuit), do: circuit
 
   defp prepare(circuit),

@@ -7,28 +7,14 @@ defmodule Brama.Session.CircuitLink do
   alias Brama.Transport.Nodes
 
   @impl true
-  def cluster_id, do: Cluster.get(:id)
-
-  @impl true
-  def offline?, do: Cluster.get(:offline)
-
-  @impl true
-  def down?, do: Nodes.get(:down)
+  def get(key) when key in [:down, :extra_wait], do: Nodes.get(key)
+  def get(key), do: Cluster.get(key)
 
   @impl true
   def can_learn_modes?, do: NodeSearch.can_learn_modes?()
 
   @impl true
-  def sessions, do: Cluster.get(:sessions)
-
-  @impl true
-  def max_share, do: Cluster.get(:max_share)
-
-  @impl true
   def report_interval, do: Cluster.report_interval()
-
-  @impl true
-  def extra_wait, do: Nodes.get(:extra_wait)
 
   @impl true
   def need_view_within(wait), do: NodeSearch.need_view_within(wait)

@@ -7,7 +7,7 @@ defmodule Brama.Session.Reporter do
   use GenServer
 
   alias Brama.{Error, Log}
-  alias Brama.Admission.{Gate, Outcomes, Registration, WorkQueue}
+  alias Brama.Admission.{Callers, Gate, Outcomes, Registration, WorkQueue}
   alias Brama.Base.{Clock, Name, Wire}
   alias Brama.Outcome.Reason
   alias Brama.Session.{Circuit, Cluster, Requester}
@@ -71,11 +71,14 @@ defmodule Brama.Session.Reporter do
         wait(state)
 
       Clock.passed?(state.regular_at) ->
-        pids = Enum.uniq(state.due ++ WorkQueue.take())
-        wait(report(%{served | regular_at: next_regular(0.75)}, pids, true))
+        # A call that hangs has no outcome that would put its circuit into the work queue.
+        running = Callers.running()
+        pids = Enum.uniq(state.due ++ WorkQueue.take() ++ Map.keys(running))
+        asks = for pid <- pids, do: {pid, {:regular, Map.get(running, pid, 0)}}
+        wait(report(%{served | regular_at: next_regular(0.75)}, asks, 0))
 
       true ->
-        wait(report(served, Enum.uniq(state.due), false))
+        wait(report(served, for(pid <- Enum.uniq(state.due), do: {pid, :early}), @gap))
     end
   end
 
@@ -96,77 +99,60 @@ defmodule Brama.Session.Reporter do
   defp within(interval, least),
     do: Clock.deadline(ceil(interval * (least + (1 - least) * :rand.uniform())))
 
-  defp report(state, pids, regular?) do
-    case take(pids, {regular?, Reason.deadline()}, [], 0, 0) do
+  # Each batch with outcomes delays later early reports by `cost` milliseconds.
+  defp report(state, asks, cost) do
+    case take(asks, Reason.deadline(), [], 0, 0) do
       {[], []} ->
         state
 
       {parts, rest} ->
-        batch = %{parts: age(parts), cluster_id: Cluster.get(:id), give_up_at: nil, failures: 0}
-        Cluster.put(in_flight: Outcomes.count(items(parts)))
-        cost = if regular? or items(parts) == [], do: 0, else: @gap
-        early_at = max(state.early_at, Clock.now() - (@burst - 1) * @gap) + cost
-
-        report(
-          %{state | session: deliver(batch, state.session), early_at: early_at},
-          rest,
-          regular?
-        )
+        batch = %{parts: parts, cluster_id: Cluster.get(:id), give_up_at: nil, failures: 0}
+        items = items(parts)
+        Cluster.put(in_flight: Outcomes.count(items))
+        early_at = max(state.early_at, Clock.now() - (@burst - 1) * @gap)
+        state = %{state | early_at: if(items == [], do: early_at, else: early_at + cost)}
+        report(%{state | session: deliver(batch, state.session)}, rest, cost)
     end
   end
 
-  defp take([pid | rest], {regular?, until} = how, parts, entries, bytes)
+  defp take([{pid, kind} | rest], until, parts, entries, bytes)
        when entries < @full_entries and bytes < @full_bytes do
-    case Circuit.call(pid, {:take, regular?}, nil) do
-      nil ->
-        take(rest, how, parts, entries, bytes)
-
-      part ->
-        part = with_texts(part, until)
-
-        take(
-          rest,
-          how,
-          [part | parts],
-          entries + max(length(part.items), 1),
-          bytes + :erlang.external_size(part)
-        )
+    if part = Circuit.call(pid, {:take, kind}, nil) do
+      part = part |> with_texts(until) |> age(part.cutoff)
+      entries = entries + max(length(part.items), 1)
+      take(rest, until, [part | parts], entries, bytes + :erlang.external_size(part))
+    else
+      take(rest, until, parts, entries, bytes)
     end
   end
 
-  defp take(rest, _how, parts, _entries, _bytes), do: {parts, rest}
+  defp take(rest, _until, parts, _entries, _bytes), do: {parts, rest}
 
   # The circuit learns the last texts, so that it finds their terms when the cluster names them.
   defp with_texts(part, until) do
     {items, prepared} =
       Enum.map_reduce(part.items, [], fn
         {began, %{reason: %Reason{} = reason} = item}, prepared ->
-          text = Reason.text(reason, until)
-
-          {{began, %{item | reason: Reason.sent(reason, text)}},
-           [{:prepared, reason, text} | prepared]}
+          reason = Reason.prepare(reason, until)
+          {{began, %{item | reason: reason.sent}}, [reason | prepared]}
 
         entry, prepared ->
           {entry, prepared}
       end)
 
-    for message <- prepared |> Enum.take(@remembered) |> Enum.reverse(),
-        do: send(part.pid, message)
+    for reason <- prepared |> Enum.take(@remembered) |> Enum.reverse(),
+        do: send(part.pid, {:prepared, reason})
 
     %{part | items: items}
   end
 
   # Old failures must open no circuit.
-  defp age(parts) do
-    for part <- parts do
-      cutoff = Circuit.call(part.pid, :cutoff, Clock.stamp())
-
-      aged = fn {began, item} ->
-        {began, if(began < cutoff, do: Map.put(item, :generation, 0), else: item)}
-      end
-
-      %{part | items: Enum.map(part.items, aged)}
+  defp age(part, cutoff) do
+    aged = fn {began, item} ->
+      {began, if(began < cutoff, do: Map.put(item, :generation, 0), else: item)}
     end
+
+    %{part | items: Enum.map(part.items, aged)}
   end
 
   defp items(parts),
@@ -246,7 +232,11 @@ defmodule Brama.Session.Reporter do
   defp recover(batch, session, error) do
     if (Requests.transient?(error) or error.status == 401) and not Clock.passed?(batch.give_up_at) do
       Requests.back_off(error, batch.failures)
-      deliver(%{batch | parts: age(batch.parts)}, session)
+
+      parts =
+        for part <- batch.parts, do: age(part, Circuit.call(part.pid, :cutoff, Clock.stamp()))
+
+      deliver(%{batch | parts: parts}, session)
     else
       Log.warning("dropped a report: #{error.message}")
       Nodes.put(last_error: error.message)

@@ -5,8 +5,8 @@ defmodule Brama.Admission.Gate.Publisher do
   # Callers count their successes in the gate too. So this module also sets the number of successes
   # after which a caller must wake the circuit's process, because a report can then be due.
 
-  alias Brama.Admission.{ClassRules, Gate, Load, Outcomes, Probes, Readiness, Recorder, State}
-  alias Brama.Admission.WorkQueue
+  alias Brama.Admission.{ClassRules, Events, Gate, Load, Outcomes, Probes, Readiness, Recorder}
+  alias Brama.Admission.{State, WorkQueue}
   alias Brama.Admission.Recorder.{OfflineRecorder, RateAlarm}
 
   @spec publish(State.t()) :: State.t()
@@ -15,11 +15,12 @@ defmodule Brama.Admission.Gate.Publisher do
 
     if epoch == old.epoch do
       admit = State.decision(circuit)
+      status = State.public_status(circuit, admit)
 
       gate = %{
         old
         | admit: admit,
-          status: State.public_status(circuit, admit),
+          status: if(admit == :all, do: Events.success_data(status), else: status),
           cause: State.cause(circuit, admit),
           pause: circuit.pause,
           slot: Load.slot(circuit.reports.load),
@@ -30,6 +31,8 @@ defmodule Brama.Admission.Gate.Publisher do
           options: circuit.options,
           follows: circuit.follows,
           status_rules: ClassRules.status_rules(circuit),
+          slow_ms: view.slow_ms,
+          every_ms: view.report["every_ms"],
           retry_at: State.retry_at(circuit),
           counts_at:
             if(admit == :none and OfflineRecorder.counts_rejection?(circuit),
@@ -37,8 +40,7 @@ defmodule Brama.Admission.Gate.Publisher do
             )
       }
 
-      gate = %{gate | slow_ms: view.slow_ms, every_ms: view.report["every_ms"]}
-      Gate.publish(gate, old, circuit.name)
+      if gate != old, do: Gate.publish(gate, circuit.name)
       if gate.every_ms != old.every_ms, do: WorkQueue.put_interval(circuit.name, gate.every_ms)
 
       if gate.every_ms not in [nil, old.every_ms],

@@ -32,11 +32,9 @@ defmodule Brama.Admission.Recorder.ConsecutiveFailures do
         {%{reports: reports, view: %{report: report} = view} = circuit,
          %{kind: :failures} = outcome}
       ) do
-    {count, since, unsampled} = Map.get(reports.runs, outcome.rule, {0, Clock.now(), 0})
-
-    runs =
-      Map.put(reports.runs, outcome.rule, {count + 1, since, unsampled + 1 - outcome.sampled})
-
+    {count, since, unsampled} = reports.runs[outcome.rule] || {0, Clock.now(), 0}
+    {count, unsampled} = {count + outcome.count, unsampled + outcome.count}
+    runs = Map.put(reports.runs, outcome.rule, {count, since, unsampled - outcome.sampled})
     exact? = report["failures"] == true and report["share"] == nil
 
     circuit = %{
@@ -44,7 +42,7 @@ defmodule Brama.Admission.Recorder.ConsecutiveFailures do
       | reports: %{reports | runs: runs, next_success: reports.next_success or exact?}
     }
 
-    circuit = update_in(circuit.status.failure_count, &(&1 + 1))
+    circuit = update_in(circuit.status.failure_count, &(&1 + outcome.count))
     limit = View.hold_after(view, outcome.rule)
     # `exact?` says that all failures are reported and none is left out by sampling. The cluster's
     # count of failures in a row is then valid here too. It can be higher than that of this VM, for
@@ -52,11 +50,11 @@ defmodule Brama.Admission.Recorder.ConsecutiveFailures do
     known = if exact? and view.classes == %{}, do: circuit.status.failure_count, else: 0
 
     cond do
-      limit && !reports.hold && max(count + 1, known) >= limit ->
+      limit && !reports.hold && max(count, known) >= limit ->
         # Failures that come this fast are no coincidence, so all count as sampled.
-        burst? = count + 1 == limit and Clock.now() - since <= limit * (report["burst_ms"] || 0)
-        circuit = if count + 1 >= limit, do: OfflineRecorder.open_shadow(circuit), else: circuit
-        {hold(circuit), if(burst?, do: %{outcome | sampled: unsampled + 1}, else: outcome)}
+        burst? = count == limit and Clock.now() - since <= limit * (report["burst_ms"] || 0)
+        circuit = if count >= limit, do: OfflineRecorder.open_shadow(circuit), else: circuit
+        {hold(circuit), if(burst?, do: %{outcome | sampled: unsampled}, else: outcome)}
 
       report["retry_after"] && outcome.details[:retry_after_ms] ->
         {hold(circuit), outcome}
@@ -90,7 +88,7 @@ defmodule Brama.Admission.Recorder.ConsecutiveFailures do
   @spec end_hold(State.t()) :: State.t()
   def end_hold(circuit), do: %{circuit | reports: %{circuit.reports | hold: nil, runs: %{}}}
 
-  @doc "Whether this failure can open the offline breaker or begin a hold. In doubt, it can."
+  @doc "Whether these failures can open the offline breaker or begin a hold. In doubt, they can."
   @spec can_stop_calls?(State.t(), Outcome.t()) :: boolean()
   def can_stop_calls?(%{view: view, breaker: breaker} = circuit, outcome) do
     %{rule: rule} = outcome = ClassRules.classify(circuit, outcome)
@@ -108,7 +106,7 @@ defmodule Brama.Admission.Recorder.ConsecutiveFailures do
       true ->
         {count, _, _} = Map.get(circuit.reports.runs, rule, {0, nil, nil})
         limit = View.hold_after(view, rule)
-        limit != nil and max(count, circuit.status.failure_count) + 1 >= limit
+        limit != nil and max(count, circuit.status.failure_count) + outcome.count >= limit
     end
   end
 end

@@ -5,7 +5,7 @@ defmodule Brama.Admission.Recorder.ReportBuffer do
   # See "When to report" in docs/internals/protocol.md.
 
   alias Brama.{Log, Outcome}
-  alias Brama.Admission.{Gate, Load, Outcomes, Registration, State, Unanswered}
+  alias Brama.Admission.{Load, Outcomes, Registration, State, Unanswered}
   alias Brama.Base.{Clock, Name}
 
   @doc "Adds an outcome. If that completes the view's `every_calls`, a regular report is due."
@@ -59,34 +59,33 @@ defmodule Brama.Admission.Recorder.ReportBuffer do
       else: circuit
   end
 
-  @doc "Removes the circuit's part of the next report. That is `nil` if there is nothing to send."
-  @spec take(State.t(), boolean()) :: {map() | nil, State.t()}
-  def take(%{reports: reports} = circuit, regular?) do
-    {items, outcomes} =
-      Outcomes.take(reports.outcomes, circuit.view, regular? or reports.regular, cutoff(circuit))
-
-    share = min(circuit.view.report["share"] || 0, circuit.link.max_share())
+  @doc """
+  Removes the circuit's part of the next report. That is `nil` if there is nothing to send. A
+  regular report states how many calls of the circuit `Brama.Admission.Callers` has.
+  """
+  @spec take(State.t(), {:regular, non_neg_integer()} | :early) :: {map() | nil, State.t()}
+  def take(%{reports: reports} = circuit, kind) do
+    {regular?, cutoff} = {kind != :early or reports.regular, cutoff(circuit)}
+    {items, outcomes} = Outcomes.take(reports.outcomes, circuit.view, regular?, cutoff)
+    share = min(circuit.view.report["share"] || 0, circuit.link.get(:max_share))
     {items, load} = Load.state(reports.load, items, share)
-
-    {silence, unanswered} =
-      if regular?, do: take_unanswered(circuit), else: {[], reports.unanswered}
-
+    {silence, unanswered} = take_unanswered(circuit, kind)
     items = items ++ silence
 
     part =
       if reports.due || items != [] || reports.answered < reports.recorded do
         wanted = Registration.wanted(circuit, :sync)
 
-        part = %{
+        %{
           pid: self(),
           wanted: wanted,
+          # The part has a registration which the cluster has not yet answered.
+          declares?: wanted.register != nil and not circuit.registration.answered,
           items: items,
+          cutoff: cutoff,
           mark: reports.recorded,
           due: reports.due
         }
-
-        # `declares?` says that the part has a registration which the cluster has not yet answered.
-        Map.put(part, :declares?, wanted.register != nil and not circuit.registration.answered)
       end
 
     reports = %{
@@ -106,17 +105,15 @@ defmodule Brama.Admission.Recorder.ReportBuffer do
   def waiting?(%{reports: %{outcomes: outcomes} = reports} = circuit) do
     outcomes.items != [] or outcomes.period != nil or reports.due != nil or
       reports.answered < reports.recorded or
-      Unanswered.waiting?(reports.unanswered, running(circuit))
+      Unanswered.waiting?(reports.unanswered, map_size(circuit.running.calls))
   end
 
-  # The gate counts the calls of `Brama.call/3`. An exact number of the others would cost too much
-  # for each message, so only a report asks for it.
-  defp running(circuit), do: Gate.running(circuit.gate) + map_size(circuit.running.calls)
+  defp take_unanswered(circuit, :early), do: {[], circuit.reports.unanswered}
 
-  defp take_unanswered(%{running: %{calls: calls}} = circuit) do
-    waits? = &(&1.request.via in [:acquire, :stream] and &1.first_item_at == nil)
-    others = Enum.count(Map.values(calls), waits?)
-    Unanswered.take(circuit.reports.unanswered, Gate.running(circuit.gate) + others)
+  defp take_unanswered(circuit, {:regular, unmonitored}) do
+    waits? = &(&1.request.via in [:call, :acquire, :stream] and &1.first_item_at == nil)
+    monitored = Enum.count(Map.values(circuit.running.calls), waits?)
+    Unanswered.take(circuit.reports.unanswered, unmonitored + monitored)
   end
 
   @doc "Drops the outcomes that wait, and counts them."

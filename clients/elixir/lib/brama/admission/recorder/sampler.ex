@@ -20,8 +20,11 @@ defmodule Brama.Admission.Recorder.Sampler do
 
     {sampled, gap} =
       case outcome.kind do
-        :successes -> samples(outcome.count, gap, share, 0)
-        :failures -> {if(:rand.uniform() < share * factor, do: 1, else: 0), gap}
+        :successes ->
+          samples(outcome.count, gap, share, 0)
+
+        :failures ->
+          {Enum.count(1..outcome.count, fn _ -> :rand.uniform() < share * factor end), gap}
       end
 
     circuit = put_in(circuit.reports.sampling, {share, gap})
@@ -35,7 +38,7 @@ defmodule Brama.Admission.Recorder.Sampler do
   @doc "Applies the node's share, up to this client's maximum. A changed share needs a new gap."
   @spec update_share(State.t()) :: State.t()
   def update_share(%{reports: %{sampling: {old, _}}} = circuit) do
-    share = min(circuit.view.report["share"] || 1, circuit.link.max_share())
+    share = min(circuit.view.report["share"] || 1, circuit.link.get(:max_share))
     if share == old, do: circuit, else: put_in(circuit.reports.sampling, {share, gap(share)})
   end
 

@@ -91,6 +91,10 @@ defmodule Brama.Outcome.Facts.Shape do
 
   def causes(_term), do: []
 
+  @doc "Whether a normalized term is an exception with only a message, so its type says all."
+  @spec bare?(term()) :: boolean()
+  def bare?(term), do: is_exception(term) and is_map_key(term, :message) and map_size(term) == 3
+
   @doc "Whether a normalized term is an error by itself."
   @spec error?(term()) :: boolean()
   def error?(term), do: is_exception(term) or status(term) != nil
