@@ -10,7 +10,10 @@ import { CircuitBreaker, Client } from "../src/index.js";
 const [BATCH, CALLS_IN_A_TURN, NEVER, HOUR] = [1000, 100, 1e9, 3_600_000];
 const [kind, ...numbers] = process.argv.slice(2);
 const [count = 1, seconds = 1, rounds = 1] = numbers.map(Number);
-const expected = kind === "adaptive" ? "success" : kind;
+const isAdaptive = kind === "adaptive" || kind === "timeout";
+const expected = isAdaptive ? "success" : kind;
+// Both breakers have a timeout by default. Neither one's can stop the action.
+const timeout = kind === "timeout" ? 10_000 : (false as const);
 
 // The error exists already, because its stack trace costs more than both breakers.
 const refused = new Error("connection to db-7.internal:5432 was refused");
@@ -44,14 +47,14 @@ async function main(): Promise<void> {
   const client = new Client({ timeout: 60_000 });
   const action = expected === "success" ? work : fail;
   const attempts = kind === "failure" ? NEVER : kind === "rejection" ? 1 : 5;
-  const policy = kind === "adaptive" ? { adaptive: true } : { maxAttempts: attempts, expiry: HOUR };
+  const policy = isAdaptive ? { adaptive: true } : { maxAttempts: attempts, expiry: HOUR };
   const ours = Array.from(
     { length: count },
-    (_, number) => new CircuitBreaker(action, { client, name: `c${number}`, policy }),
+    (_, number) => new CircuitBreaker(action, { client, name: `c${number}`, policy, timeout }),
   );
   // With percentiles, opossum sorts the times of all recent calls at each failure.
   const options = { volumeThreshold: attempts, resetTimeout: HOUR, rollingPercentilesEnabled: false };
-  const theirs = ours.map(() => new Opossum(action, options));
+  const theirs = ours.map(() => new Opossum(action, { ...options, timeout }));
   for (const { circuit } of ours) await circuit.register();
   for (const breaker of [...ours, ...theirs]) await breaker.fire().catch(outcomeOf);
   await sleep(3000); // New circuits get their stream.
