@@ -67,6 +67,7 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
 > {
   /** The circuit of this breaker, which has the status and the commands. */
   readonly circuit: Circuit;
+  readonly #action: Action<never[], Result>;
   #plan: Plan<Result>;
   #hasListeners = false;
   #fallback: Action<[...Args, unknown], Result> | undefined;
@@ -76,24 +77,22 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
     super({ captureRejections: true });
     if (typeof action !== "function") throw new TypeError("the action of a breaker must be a function");
     refuseUnknown({ ...options }, OPTIONS, "a breaker");
-    const { name, client = Client.shared, timeout = 10_000, streamTimeout = false, ...rest } = { ...options };
-    const { scope, metadata, errorFilter, ignore, reason, classify, dropLimit } = rest;
-    const forCircuit = { scope, metadata, errorFilter, ignore, reason, classify, dropLimit };
+    const { name, client = Client.shared, timeout = 10_000, streamTimeout = false } = { ...options };
     const timeouts = timeoutsOf(timeout);
     const streamLimit = limitOf("streamTimeout", streamTimeout);
-    this.circuit = client.circuit(name, {
-      ...forCircuit,
-      policy: policyOf({ ...options }),
-      followDeployment: rest.followDeployment,
-    } as CircuitOptions);
+    const { scope, metadata, followDeployment, errorFilter, ignore, reason, classify, dropLimit } = {
+      ...options,
+    };
+    const shared = { scope, metadata, followDeployment, errorFilter, ignore, reason, classify, dropLimit };
+    this.circuit = client.circuit(name, { ...shared, policy: policyOf({ ...options }) } as CircuitOptions);
+    this.#action = action as unknown as Action<never[], Result>;
     this.#plan = {
-      finisher: this.circuit.finisher.forBreaker(),
-      action: action as unknown as Plan<Result>["action"],
+      classifier: this.circuit.plan.classifier,
       timeouts,
       streamTimeout: streamLimit,
       isStream: streamLimit < Infinity,
       wantsSignal: false,
-      obeysSignal: false,
+      isOfBreaker: true,
       observer: this.#observer(),
     };
     this.#awaitListeners();
@@ -198,24 +197,22 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
     ...details: BreakerEvents<Args, Result>[Event]
   ): void {
     try {
-      (this as EventEmitter).emit(event, ...details);
+      if (this.#hasListeners) (this as EventEmitter).emit(event, ...details);
     } catch (error) {
       this[captureRejectionSymbol](error);
     }
   }
 
   #admit(context: unknown, args: Args): Promise<Result> {
-    if (this.#hasListeners) this.#emit("fire", args);
-    return guard(this.circuit.gate, this.#plan, context, args, signalIn(args));
+    this.#emit("fire", args);
+    return guard(this.circuit.gate, this.#plan, this.#action, context, args, signalIn(args));
   }
 
   #observer(): Observer<Result> {
     return {
-      onSuccess: (result, latency) => {
-        if (this.#hasListeners) this.#emit("success", result, latency);
-      },
-      onTimeout: (error, latency, args) => this.#emit("timeout", error, latency, args as Args),
-      onError: (error, verdict, latency, args) => {
+      onSuccess: (result, latency) => this.#emit("success", result, latency),
+      onError: (error, verdict, isTimeout, latency, args) => {
+        if (isTimeout) this.#emit("timeout", error as TimeoutError, latency, args as Args);
         if (verdict === "success") this.#emit("success", error, latency);
         if (verdict === "failure") this.#emit("failure", error, latency, args as Args);
         if (verdict === "success" || verdict === "aborted") throw error;
@@ -223,13 +220,16 @@ export class CircuitBreaker<Args extends unknown[] = unknown[], Result = unknown
       },
       onRejection: (error, args) => {
         this.#emit("reject", error);
-        const answer = this.#recover(error, args as Args);
-        return this.#fallback ? noteFallback(error, answer) : answer;
+        if (!this.#fallback) return Promise.reject(error);
+        return noteFallback(
+          error,
+          Promise.try(() => this.#recover(error, args as Args)),
+        );
       },
     };
   }
 
-  async #recover(error: unknown, args: Args): Promise<Result> {
+  #recover(error: unknown, args: Args): Result | PromiseLike<Result> {
     const fallback = this.#fallback;
     if (!fallback) throw error;
     const result = fallback(...args, error);

@@ -4,9 +4,9 @@ import { admit } from "./admission/decide.js";
 import type { Gate } from "./admission/gate.js";
 import { readyIn, waitReady } from "./admission/readiness.js";
 import type { Declaration } from "./admission/registration.js";
-import { Finisher } from "./api/finisher.js";
-import { guard, type Plan } from "./api/guard.js";
-import { limitOf, type Timeouts, timeoutsOf } from "./api/timeouts.js";
+import { Finisher, tellRejection } from "./api/finisher.js";
+import { type Action, guard, type Plan } from "./api/guard.js";
+import { limitOf, timeoutsOf } from "./api/timeouts.js";
 import {
   checkNumber,
   ClusterError,
@@ -105,16 +105,16 @@ export interface WaitOptions {
   signal?: AbortSignal | null | undefined;
 }
 
+const CALL_OPTIONS = ["timeout", "streamTimeout", "signal"];
+
 /** A circuit of the fleet. `Client.circuit` creates it. */
 export class Circuit {
   readonly name: string;
   readonly scope: string | undefined;
   /** @internal */
   readonly declaration: Declaration;
-  /** @internal */
-  readonly finisher: Finisher;
-  readonly #timeouts: Timeouts | undefined;
-  readonly #streamTimeout: number;
+  /** @internal The plan of a call without options. */
+  readonly plan: Omit<Plan<never>, "observer" | "judge">;
   #gate: Gate | undefined;
   readonly client: Client;
 
@@ -124,12 +124,15 @@ export class Circuit {
     this.name = declaration.name.identifier;
     this.scope = declaration.name.scope;
     this.declaration = declaration;
-    this.finisher = new Finisher(
-      Object.freeze({ name: this.name, scope: this.scope }),
-      new Classifier(options),
-    );
-    this.#timeouts = timeoutsOf(options.timeout ?? false);
-    this.#streamTimeout = limitOf("streamTimeout", options.streamTimeout ?? false);
+    this.plan = {
+      classifier: new Classifier(options, client.runtime.context.settings),
+      timeouts: timeoutsOf(options.timeout ?? false),
+      streamTimeout: limitOf("streamTimeout", options.streamTimeout ?? false),
+      // The circuit's own `streamTimeout` must not cut a blocking call on the same circuit.
+      isStream: false,
+      isOfBreaker: false,
+      wantsSignal: false,
+    };
   }
 
   /** What this process knows, without a request. A stop of an adaptive circuit is `closed`. */
@@ -178,7 +181,7 @@ export class Circuit {
    * with a `RejectedError` or the reason of `signal`.
    */
   call<Result>(action: () => Result | PromiseLike<Result>, options?: CallOptions): Promise<Result> {
-    return this.run({ action, wantsSignal: false }, options);
+    return this.run(this.plan, action, options);
   }
 
   /** Like `call`. The action gets a signal, which the timeout and the caller's signal abort. */
@@ -186,7 +189,7 @@ export class Circuit {
     action: (signal: AbortSignal) => Result | PromiseLike<Result>,
     options?: CallOptions,
   ): Promise<Result> {
-    return this.run({ action, wantsSignal: true }, options);
+    return this.run({ ...this.plan, wantsSignal: true }, action, options);
   }
 
   /**
@@ -197,8 +200,8 @@ export class Circuit {
     options.signal?.throwIfAborted();
     const { gate } = this;
     const ticket = await admit(gate, Infinity, options.signal ?? undefined, true);
-    if (!(ticket instanceof RejectedError)) return new Call(this.finisher, gate, ticket);
-    this.finisher.reject(gate, ticket);
+    if (!(ticket instanceof RejectedError)) return new Call(new Finisher(gate, ticket, this.plan));
+    tellRejection(gate, ticket);
     throw ticket;
   }
 
@@ -260,46 +263,20 @@ export class Circuit {
 
   /** @internal */
   get gate(): Gate {
-    const { runtime } = this.client;
-    if (this.#gate?.context !== runtime.context || this.#gate.isForgotten)
-      this.#gate = runtime.gate(this.declaration);
-    this.#gate.usedAt = runtime.added;
-    return this.#gate;
+    return this.#gateInUse() ?? (this.#gate = this.client.runtime.addGate(this.declaration));
   }
 
   /** @internal */
-  get hasTimeout(): boolean {
-    return this.#timeouts !== undefined || this.#streamTimeout < Infinity;
-  }
-
-  /** @internal */
-  run<Result>(
-    job: Pick<Plan<Result>, "action" | "wantsSignal" | "judge" | "onStart" | "isMistake">,
-    options?: CallOptions,
-  ): Promise<Result> {
+  run<Result>(plan: Plan<Result>, action: Action<Result>, options?: CallOptions): Promise<Result> {
     try {
       // `list.map(circuit.call, circuit)` passes an index.
-      if (typeof options === "object")
-        refuseUnknown({ ...options }, ["timeout", "streamTimeout", "signal"], "a call");
-      const [timeout, signal] = [options?.timeout, options?.signal ?? undefined];
+      if (typeof options === "object") refuseUnknown({ ...options }, CALL_OPTIONS, "a call");
+      const { timeout, streamTimeout, signal } = options ?? {};
       if (signal?.aborted) throw signal.reason;
-      const timeouts = timeout === undefined ? this.#timeouts : timeoutsOf(timeout, false);
-      const { action, wantsSignal, judge, onStart, isMistake } = job;
-      const own = options?.streamTimeout;
-      const plan = {
-        finisher: this.finisher,
-        action,
-        timeouts,
-        streamTimeout: own === undefined ? this.#streamTimeout : limitOf("streamTimeout", own),
-        // The circuit's own `streamTimeout` must not cut a blocking call on the same circuit.
-        isStream: !!own || !!onStart,
-        wantsSignal,
-        obeysSignal: true,
-        judge,
-        onStart,
-        isMistake,
-      };
-      return guard(this.gate, plan, undefined, [], signal);
+      if (timeout !== undefined) plan = { ...plan, timeouts: timeoutsOf(timeout, false) };
+      if (streamTimeout !== undefined)
+        plan = { ...plan, streamTimeout: limitOf("streamTimeout", streamTimeout), isStream: !!streamTimeout };
+      return guard(this.gate, plan, action, undefined, [], signal ?? undefined);
     } catch (error) {
       return Promise.reject(error);
     }

@@ -12,7 +12,8 @@ export interface FetchOptions {
   fetch?: typeof fetch | undefined;
   /**
    * Which responses are failures. Default: the statuses 429, and 500 and above. For an adaptive
-   * circuit, also 403 with `Retry-After`. Another 4xx fails if the policy has a number for its class.
+   * circuit, also 403 with `Retry-After`. Another 4xx fails if the policy has a number for its
+   * class.
    */
   isFailure?: ((response: Response) => boolean) | undefined;
   /**
@@ -75,14 +76,15 @@ export function guardFetch(
       if (failed) return failureOf(response);
       return options.isFailure ? undefined : judgeResponse(response, chosen.gate.state);
     };
-    const job = {
-      action: exchange,
-      wantsSignal: chosen.hasTimeout,
+    const plan = {
+      ...chosen.plan,
+      wantsSignal: !!chosen.plan.timeouts || chosen.plan.streamTimeout < Infinity,
+      isStream: true,
       judge,
       onStart: (deliver: () => void) => void (onDelivery = deliver),
       isMistake: () => mistaken,
     };
-    return chosen.run(job, { signal });
+    return chosen.run(plan, exchange, { signal });
   };
 }
 

@@ -4,11 +4,12 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 
-import { Reporting, View } from "../src/admission/view.js";
+import { View } from "../src/admission/view.js";
 import type { Facts, Item } from "../src/base/wire.js";
 import { type Circuit, Client, type ClientOptions, RejectedError } from "../src/index.js";
 import { findFacts } from "../src/outcome/facts.js";
 import { describeError } from "../src/outcome/failure.js";
+import { findingsOf } from "../src/outcome/findings.js";
 import { HOST, reservePort } from "./support.js";
 
 function error(fields: object, message = "boom"): Error {
@@ -16,7 +17,7 @@ function error(fields: object, message = "boom"): Error {
 }
 
 function factsOf(thrown: unknown): Facts | undefined {
-  return describeError(thrown, { evidence: thrown }).facts;
+  return describeError(thrown).facts;
 }
 
 /** The items that wait after these calls, since no node answers. */
@@ -249,7 +250,7 @@ test("the promise of a getter is handled", async () => {
 test("the failures of an adaptive circuit have their durations", async () => {
   const [item] = await itemsOf(async (circuit) => {
     await circuit.call(String);
-    circuit.gate.state.report = new Reporting({ load: true });
+    circuit.gate.state.report = { load: true };
     (await circuit.acquire()).fail("boom", { errorClass: "timeout" });
     (await circuit.acquire()).fail("boom", { errorClass: 503 });
     for (const fields of [{ code: "ECONNREFUSED" }, { status: 504 }])
@@ -267,4 +268,50 @@ test("only a rule of the user changes a class", () => {
     const rules = new View({ classes: { NOT_FOUND: { implied } } }, 0).classes;
     assert.equal(describeError(thrown, { rules }).errorClass, implied ? "503" : "NOT_FOUND");
   }
+});
+
+test("simple errors share their findings only if no field and no message tells them apart", () => {
+  class ReplyError extends Error {}
+  const refused = (port: number): Error =>
+    new TypeError("fetch failed", { cause: error({ code: "ECONNREFUSED" }, `${port}`) });
+  assert.equal(findingsOf(new Error("order 1")), findingsOf(new Error("order 2")));
+  assert.equal(findingsOf(refused(1)), findingsOf(refused(2)));
+  const messages = [
+    "boom",
+    "",
+    "Request Timed Out",
+    "timeout exceeded when trying to connect",
+    "fetch failed",
+  ];
+  messages.push("Request aborted", "WRONGTYPE key", "LOADING data", '{"code":"a"}', '{"code":"b"}');
+  const fields = [{}, { code: "ECONNABORTED" }, { status: 404 }, { status: "404" }, { name: "Own" }];
+  for (const message of messages) {
+    for (const own of [...fields, ...fields.map((each) => ({ cause: error(each, message) }))]) {
+      for (const Type of [Error, RangeError, ReplyError]) {
+        const make = (): Error => Object.assign(new Type(message), own);
+        // An object in a field makes the client search the error anew.
+        assert.deepEqual(findingsOf(make()), findingsOf(Object.assign(make(), { unrelated: {} })));
+      }
+    }
+  }
+});
+
+test("a getter of an error's class runs for each error", () => {
+  const statuses = new WeakMap<object, number>();
+  class Lazy extends Error {
+    get status(): number | undefined {
+      return statuses.get(this);
+    }
+  }
+  for (const status of [404, 503]) {
+    const thrown = new Lazy();
+    statuses.set(thrown, status);
+    assert.equal(describeError(thrown).errorClass, `${status}`);
+  }
+});
+
+test("a stated time to retry does not reach the next failure of the same kind", () => {
+  const busy = (): Error => error({ status: 429, code: "busy" });
+  assert.equal(describeError(busy(), { retryAfter: 5 }).facts?.retry_after_ms, 5);
+  assert.deepEqual(factsOf(busy()), { status: 429, codes: ["busy"] });
 });

@@ -8,8 +8,9 @@ import { inspect } from "node:util";
 
 import { Settings } from "../src/base/settings.js";
 import { CircuitBreaker, Client, type Policy } from "../src/index.js";
-import { describeError, parseRetryAfter } from "../src/outcome/failure.js";
+import { describeError } from "../src/outcome/failure.js";
 import { reasonOf } from "../src/outcome/reason.js";
+import { parseRetryAfter } from "../src/outcome/retry-after.js";
 import { HOST } from "./support.js";
 
 const endpoints = `${HOST}:1`;
@@ -99,19 +100,8 @@ test("an error gives the reason, the class and the time to retry", () => {
   assert((parseRetryAfter(new Date(Date.now() + 3_600_000).toUTCString()) ?? 0) > 3_000_000);
 });
 
-test("a failure prepares its reason only when that is read, or its large text has to wait", () => {
-  const { buffer } = new Client({ standalone: true }).circuit("large").gate.recorder;
-  assert(buffer.isIdle);
-  const failures = [1, 1, 2].map((generation) => {
-    const failure = describeError(new Error(`token=SECRET ${"x ".repeat(100_000)}`));
-    buffer.itemFor(generation, "", undefined, 0).add("failures", failure, false);
-    return failure;
-  });
-  // The first is replaced, and the last is in the item that still gets outcomes.
-  assert.deepEqual(
-    failures.map(({ isLarge }) => isLarge),
-    [true, false, true],
-  );
-  for (const { reason } of failures) assert.match(reason, /^Error: token=\*\*\* x/);
-  assert.equal(buffer.isIdle, false);
+test("a failure keeps only the start of a large text", () => {
+  const failure = describeError(new Error(`\n token=SECRET ${"x ".repeat(100_000)}`));
+  assert(JSON.stringify(failure).length < 3000);
+  assert.match(failure.reason, /^Error: token=\*\*\* (x ){500}/);
 });

@@ -2,9 +2,10 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setImmediate as nextTurn } from "node:timers/promises";
 
-import { CircuitBreaker, type CircuitOptions, Client } from "../src/index.js";
-import { Cluster, HOST, reservePort, until } from "./support.js";
+import { type Circuit, CircuitBreaker, type CircuitOptions, Client } from "../src/index.js";
+import { Cluster, HOST, reservePort, totals, until } from "./support.js";
 
 const logger = { debug: String, info: String, warn: String };
 
@@ -62,4 +63,18 @@ test("connections do not grow with the names, and a kept circuit has its policy"
   for (const circuit of [kept, client.circuit("kept")]) (await circuit.acquire()).fail("boom");
   assert.equal(kept.state, "open");
   await client.close(0);
+});
+
+test("concurrent calls count exactly, and reports skip the circuits that have become idle", async (t) => {
+  const client = new Client({ ...(await Cluster.start()).options, logger, reportInterval: 20 });
+  t.after(() => client.close());
+  const circuits = ["a", "b", "c"].map((name) => client.circuit(name, { policy: { adaptive: true } }));
+  const work = async (circuit: Circuit): Promise<void> => {
+    for (let index = 0; index < 100; index++) await circuit.call(() => nextTurn());
+  };
+  for (const round of [1, 2]) {
+    await Promise.all(circuits.flatMap((circuit) => Array.from({ length: 10 }, () => work(circuit))));
+    await until(() => circuits.every(({ gate }) => !gate.recorder.isActive));
+    for (const circuit of circuits) assert.deepEqual(await totals(circuit), [round * 1000, 0, 0, 0]);
+  }
 });

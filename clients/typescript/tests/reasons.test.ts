@@ -152,9 +152,9 @@ test("a field that holds a message gives no class, no fact and no reason", () =>
       type: message,
       cause: { code: message },
     });
-    const { reason, errorClass, facts } = describeError(thrown, { typeOnly: true, evidence: thrown });
+    const { reason, errorClass, facts } = describeError(thrown, { typeOnly: true });
     assert.deepEqual([reason, errorClass, facts], ["error", "", undefined]);
-    const rules = { states: (name: string) => name === message, ignores: () => false };
+    const rules = { states: (name: string) => name === message, counts: () => true, ignores: () => false };
     assert.equal(describeError(thrown, { rules }).errorClass, message);
   }
   assert.equal(describeError(error({ code: "auth/invalid-email" })).errorClass, "auth/invalid-email");
@@ -174,4 +174,13 @@ test("the reasons of pg tell a refused connection from a full pool", async () =>
   pool.options.connectionTimeoutMillis = 10;
   assert.equal(reasonOf(await failure(pool)), "Error: caused by PoolTimeout");
   held.release(true);
+});
+
+test("a reason that is built later describes the error as it was thrown", () => {
+  for (const fields of [{ code: "ENOENT" }, { code: "ENOENT", request: {} }]) {
+    const thrown = error(fields);
+    const failure = describeError(thrown, { typeOnly: true });
+    Object.assign(thrown, { name: "Other", message: "amended", code: "EPERM" });
+    assert.deepEqual([failure.reason, failure.text], ["Error: ENOENT", `Error: no user ${MARKER}`]);
+  }
 });

@@ -6,7 +6,9 @@
  */
 
 import type { State } from "../base/errors.js";
-import type { Outcome } from "../base/hooks.js";
+import type { CircuitName, Outcome } from "../base/hooks.js";
+import { onAbort } from "../base/signals.js";
+import { awaited } from "../base/time.js";
 import * as wire from "../base/wire.js";
 import type { Failure } from "../outcome/failure.js";
 import { Backlog } from "./backlog.js";
@@ -18,7 +20,7 @@ import type { Urgency } from "./recorder/report-buffer.js";
 import { type Declaration, Registration } from "./registration.js";
 import { CircuitState } from "./state.js";
 import type { Ticket } from "./ticket.js";
-import { isMissing, Reporting, rulesOf, View } from "./view.js";
+import { isMissing, rulesOf, View } from "./view.js";
 
 /** The milliseconds between requests for a permit, while they get no answer. */
 const UNANSWERED_PAUSE = 1000;
@@ -27,8 +29,8 @@ const UNANSWERED_PAUSE = 1000;
 export interface Tasks {
   /** Sends the circuit's outcomes now, instead of with the next periodic report. */
   report(gate: Gate, urgency?: Urgency): void;
-  /** Makes the next periodic report go within `limit` milliseconds. */
-  reportWithin(limit: number): void;
+  /** Includes the circuit in the periodic reports, as often as its view says, until it is idle. */
+  reportRegularly(gate: Gate): void;
   register(gate: Gate): void;
   /** Asks the cluster for a permit. */
   acquire(gate: Gate): void;
@@ -40,6 +42,8 @@ export class Gate {
   readonly name: wire.Name;
   /** The name as messages show it. */
   readonly label: string;
+  /** The name as hooks get it. */
+  readonly circuit: CircuitName;
   readonly state: CircuitState;
   readonly registration: Registration;
   readonly recorder: Recorder;
@@ -52,7 +56,7 @@ export class Gate {
    */
   streamed = false;
   /** The calls and consumers that wait for a change. */
-  waiters = 0;
+  private waiters = 0;
   /** The number of the client's gates so far, at the last use of this one. */
   usedAt = 0;
   /** The client has given up the gate, which gets no more views. */
@@ -70,13 +74,19 @@ export class Gate {
     );
     this.name = declaration.name;
     this.label = wire.labelOf(this.name);
+    this.circuit = Object.freeze({ name: this.name.identifier, scope: this.name.scope });
     this.state = new CircuitState(context, this.label, declaration.registration, view, (...change) =>
       tasks.announce(this, ...change),
     );
     this.registration = new Registration(declaration, context.settings.firstViewTimeout, () => {
       tasks.register(this);
     });
-    this.recorder = new Recorder(context, this.state, (urgency) => tasks.report(this, urgency));
+    this.recorder = new Recorder(
+      context,
+      this.state,
+      (urgency) => tasks.report(this, urgency),
+      () => tasks.reportRegularly(this),
+    );
     // A permit is given back by reporting its probe as ignored.
     this.permits = new Permits(
       () => tasks.acquire(this),
@@ -103,10 +113,17 @@ export class Gate {
     return this.registration.wanted(this.view.missing ? "" : this.tag);
   }
 
+  /** Begins to count an admitted call. */
+  begin(ticket: Ticket): Ticket {
+    this.recorder.begin(ticket);
+    this.nesting.begin(ticket, !!this.view.shedding);
+    return ticket;
+  }
+
   /** Counts the end of an admitted call, and returns the outcome as which it has counted. */
   end(ticket: Ticket, outcome: "success" | "ignored" | Failure): Outcome {
-    if (ticket.canShare) this.nesting.end();
     const recorded = this.recorder.end(ticket, outcome);
+    this.nesting.release(ticket);
     if (ticket.slotOwner && recorded === "failure") ticket.slotOwner.innerFailures++;
     // The call was a probe. Other calls can be waiting for its end.
     if (ticket.probes) {
@@ -116,15 +133,29 @@ export class Gate {
     return recorded;
   }
 
-  /** Counts an item of a running call's stream. That can free its slot, or end its probe. */
+  /** Counts an item of a call's stream. That can free its slot, or end its probe. */
   item(ticket: Ticket): void {
-    const { canShare, probes } = ticket;
-    if (this.recorder.item(ticket) && probes) {
+    const { running, probes } = ticket;
+    if (running && this.recorder.item(ticket) && probes) {
       probes.onEnd(ticket, "success");
       [ticket.probes, ticket.permit] = [undefined, ""];
       this.state.changed();
     }
-    if (canShare && !ticket.canShare) this.nesting.end();
+    this.nesting.release(ticket);
+  }
+
+  /** Ends after `delay`, at a change of the circuit, or when `signal` aborts. */
+  async sleep(delay: number, signal: AbortSignal | undefined): Promise<void> {
+    const stops: (() => void)[] = [];
+    this.waiters++;
+    await awaited(
+      new Promise<void>((wake) => {
+        stops.push(this.context.clock.after(delay, wake), this.state.changes.listen(wake));
+        if (signal) stops.push(onAbort(signal, wake));
+      }),
+    );
+    this.waiters--;
+    for (const stop of stops) stop();
   }
 
   /** Applies a view, unless a newer one is known. `streamed` says that a stream has sent it. */
@@ -135,10 +166,10 @@ export class Gate {
     const own = isMissing(message) && rulesOf(this.registration.policy, context.standalone, message.offline);
     const view = new View({ ...message, ...own }, now);
     if (message.report && (streamed || !this.streamed)) {
-      state.report = new Reporting(message.report);
+      state.report = message.report;
       this.streamed = streamed;
-      this.recorder.reportNextSuccess ||= state.report.nextSuccess;
-      this.tasks.reportWithin(state.report.every);
+      this.recorder.reportNextSuccess ||= !!message.report.next_success;
+      if (this.recorder.isActive) this.tasks.reportRegularly(this);
     }
     if (view.revision >= state.view.revision) {
       this.replaceView(view, now);

@@ -99,7 +99,7 @@ export class Load {
     const took = now - ticket.began - ticket.unreadTime(now);
     if (outcome === "success") {
       if (ticket.clientError) return;
-      this.expectsStream = ticket.returnedAt < Infinity;
+      this.expectsStream = ticket.returnedAt !== undefined;
       this.success = Math.max(took, 0.001);
       if (took > this.timedOut) this.timedOut = 0;
     } else if (outcome !== "ignored" && outcome.isTimeout) this.timedOut = took;

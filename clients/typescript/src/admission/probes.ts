@@ -102,20 +102,15 @@ export class Probes {
     return new Probes(this.late);
   }
 
-  /** Remembers an admitted probe, and makes it a trial if one is due. */
-  begin(ticket: Ticket, hasWaited: boolean): void {
+  /** Remembers an admitted probe, and makes it a trial if one is due. `signal` is its caller's. */
+  begin(ticket: Ticket, hasWaited: boolean, signal?: AbortSignal, clock?: Clock): void {
     // A program can forget to end a probe. So drop the probes for which no sibling waits any more.
     this.forget((other) => other.began + SIBLING_AGE + PROBE_WAIT_LIMIT < ticket.began);
     const probe = new Probe(hasWaited);
     probe.isTrial = this.late.rounds >= LATE_ROUNDS;
     if (probe.isTrial) this.late.rounds = 0;
+    if (signal && clock) probe.unwatch = onAbort(signal, () => (probe.abortedAt = clock.now()));
     this.pending.set(ticket, probe);
-  }
-
-  /** Notes when the signal of a probe's caller aborts. */
-  watch(ticket: Ticket, signal: AbortSignal, clock: Clock): void {
-    const probe = this.pending.get(ticket);
-    if (probe) probe.unwatch = onAbort(signal, () => (probe.abortedAt = clock.now()));
   }
 
   /** Whether all calls are admitted now, because each could be an inner call of a running probe. */

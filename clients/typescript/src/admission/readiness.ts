@@ -4,7 +4,6 @@
  * docs/internals/protocol.md.
  */
 
-import { onAbort } from "../base/signals.js";
 import { awaited, Signal } from "../base/time.js";
 import type { Gate } from "./gate.js";
 import type { CircuitState } from "./state.js";
@@ -53,7 +52,7 @@ export async function waitReady(
   if (context.hasEnded) await awaited(new Signal().wait(1));
   const deadline = now + timeout;
   while (pause > 0 && now < deadline && !context.hasEnded) {
-    await sleep(gate, Math.min(pause, deadline - now, handoverAt(gate, now) - now), signal);
+    await gate.sleep(Math.min(pause, deadline - now, handoverAt(gate, now) - now), signal);
     signal?.throwIfAborted();
     now = context.clock.now();
     pause = readyIn(gate, now);
@@ -61,28 +60,10 @@ export async function waitReady(
   return pause === 0;
 }
 
-/** Ends after `delay`, at a change of the circuit, or when `signal` aborts. */
-async function sleep(gate: Gate, delay: number, signal: AbortSignal | undefined): Promise<void> {
-  const { context, state } = gate;
-  const stops: (() => void)[] = [];
-  gate.waiters++;
-  await awaited(
-    new Promise<void>((wake) => {
-      stops.push(context.clock.after(delay, wake), state.changes.listen(wake));
-      if (signal) stops.push(onAbort(signal, wake));
-    }),
-  );
-  gate.waiters--;
-  for (const stop of stops) stop();
-}
-
 /** Whether the next call would wait for a view. Such a circuit counts as ready. */
 function wouldAwaitView({ state, registration, context }: Gate, now: number): boolean {
-  const { view, lastKnownMode, search, feed } = state;
-  if (!(view.missing ? registration.isAwaited(now) : now < (feed?.awaitUntil ?? 0))) return false;
-  if (context.unreachable) return false;
-  const expectsMode = !!search?.expectsMode();
-  return state.isOffline(now) ? view.missing && expectsMode : expectsMode || !lastKnownMode.forcing(now);
+  const isAwaited = state.view.missing ? registration.isAwaited(now) : now < (state.feed?.awaitUntil ?? 0);
+  return isAwaited && !context.unreachable && state.canExpectView(now);
 }
 
 /** Returns the pause of `knownPause`, or "backoff" if only a call can end the rejections. */

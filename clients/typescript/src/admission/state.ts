@@ -22,7 +22,7 @@ import { RetryDelay } from "./retry-delay.js";
 import { ShadowBreaker } from "./shadow-breaker.js";
 import type { Throttle } from "./throttle.js";
 import { Unanswered } from "./unanswered.js";
-import { Reporting, type Shedding, type View } from "./view.js";
+import type { Shedding, View } from "./view.js";
 
 /** An older failure does not explain why rejections begin. */
 const RECENT_FAILURE = 60_000;
@@ -54,7 +54,7 @@ export interface Run {
 
 export class CircuitState {
   /** When the cluster wants reports. */
-  report = new Reporting({});
+  report: wire.Reporting = {};
   /** The id of the cluster that has sent `view`, or "" if the circuit is missing. */
   cluster = "";
   /** Undefined if the client is alone. */
@@ -77,6 +77,8 @@ export class CircuitState {
   /** The hold is overdue at `until`. `sent` says that the report of its failures is on its way. */
   hold: { until: number; reason: string; sent: boolean } | undefined;
   suspended = false;
+  /** What the cluster says about the last suspension. */
+  suspensionMessage: string | undefined;
   /** When a probe of the offline breaker last succeeded. Earlier failures are out of date. */
   recoveredAt = -Infinity;
   /** The last failure of this process and its time, for the log. */
@@ -86,7 +88,6 @@ export class CircuitState {
   readonly changes = new Signal();
   /** Identifies the last suspension, so that each is obeyed once. */
   private lastSuspension = 0;
-  private suspensionMessage: string | undefined;
   /** The state that the observers were last told. */
   private announced: State = "closed";
   /** The start of the stop, or its last call. Undefined without a stop. */
@@ -130,7 +131,7 @@ export class CircuitState {
 
   /** By the view, or without one by the declared policy. */
   get isAdaptive(): boolean {
-    return this.view.missing ? !!this.declared.policy?.adaptive : this.report.load;
+    return this.view.missing ? !!this.declared.policy?.adaptive : !!this.report.load;
   }
 
   /** The length of the longest current run. */
@@ -143,9 +144,19 @@ export class CircuitState {
     return !this.feed || now >= this.feed.offlineAt;
   }
 
-  /** Whether the client or this circuit alone is offline. */
-  isCutOff(now: number): boolean {
-    return this.isOffline(now) || now >= this.unansweredAt;
+  /** Whether a current view admits all calls, and nothing in this process stops one. */
+  isHealthy(now: number): boolean {
+    const { view, feed } = this;
+    if (view.admit !== "all" || view.shedding || now < view.rampUntil) return false;
+    if (this.breaker || this.hold || this.suspended || this.unanswered.throttle) return false;
+    if (this.lastKnownMode.isKnown || now >= this.unansweredAt) return false;
+    return !!feed && !feed.need(now) && now < feed.offlineAt;
+  }
+
+  /** An offline or forced circuit waits only for a node that has yet to tell its mode. */
+  canExpectView(now: number): boolean {
+    if (this.isOffline(now)) return this.view.missing && !!this.search?.expectsMode();
+    return !this.lastKnownMode.forcing(now) || !!this.search?.expectsMode();
   }
 
   /** Returns the offline breaker if it decides now. Creates or drops it as needed. */
@@ -155,8 +166,8 @@ export class CircuitState {
     if (lastKnownMode.isKnown && this.isOffline(now)) lastKnownMode.obey();
     const hadMode = view.modeUntil > 0 || !!lastKnownMode.obeyed?.modeUntil;
     // A mode outranks being offline, unless a newer view without a quorum has lifted it.
-    const offline =
-      (this.isCutOff(now) && now >= view.modeUntil) || (lastKnownMode.obeyed && view.modeUntil > 0);
+    const isCutOff = this.isOffline(now) || now >= this.unansweredAt;
+    const offline = (isCutOff && now >= view.modeUntil) || (lastKnownMode.obeyed && view.modeUntil > 0);
     if (lastKnownMode.forcing(now)) {
       if (this.breaker ?? hold) this.followView();
     } else if (!(
@@ -201,16 +212,10 @@ export class CircuitState {
     if (this.announced !== "open") this.at(now);
   }
 
-  /** What the cluster says about the rejections with this cause. */
-  explanationOf(cause: RejectionCause | undefined): string | undefined {
-    if (cause === "shedding") return this.view.shedding?.explanation ?? "";
-    return cause === "suspended" ? this.suspensionMessage : undefined;
-  }
-
   /** Tells the log of a rejection, if it is the first one since the circuit admitted all calls. */
-  onRejection(cause: RejectionCause, now: number): void {
+  onRejection(cause: RejectionCause, explanation: string | undefined, now: number): void {
     if (this.rejections.why) return;
-    const why = explain(cause, this.explanationOf(cause));
+    const why = explain(cause, explanation);
     const text = now - this.lastFailedAt <= RECENT_FAILURE && this.lastFailure?.text;
     const failure = text ? `. The last failure of this process: ${text}` : "";
     this.context.rejectionLog.note(this.rejections, `(${cause})${why ? `: ${why}` : ""}${failure}`);

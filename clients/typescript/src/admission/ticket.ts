@@ -5,7 +5,6 @@
  * docs/internals/protocol.md.
  */
 
-import type { Measurement } from "../base/hooks.js";
 import type { Probes } from "./probes.js";
 import type { View } from "./view.js";
 
@@ -21,6 +20,8 @@ export class Ticket {
   probes: Probes | undefined;
   /** For an overdue sibling: the ticket of its probe. */
   beside: { readonly isProbing: boolean } | undefined;
+  /** Whether the code that the call starts can find it as its outer call. */
+  isMarked = false;
   /** The outer call whose slot this call shares. */
   slotOwner: Ticket | undefined;
   /** The failures of the inner calls that have shared this call's slot. */
@@ -33,27 +34,19 @@ export class Ticket {
   successesBefore = 0;
   /** The status of the call's response, if that is a 4xx which counts as a success. */
   clientError: number | undefined;
-  /** Whether the call counts as running for the status. */
-  isWaiting = false;
-  /** Whether the dependency has answered the call, perhaps only with the first item of a stream. */
-  hasAnswer = false;
   /** Whether its caller has given up on the call, and no drop limit judges that. */
   isAbandoned = false;
   /** For an adaptive circuit: the counter of running calls in which this call takes its slot. */
   cohort: { running: number } | undefined;
-  /** When the call becomes slow, if the process does not stall. */
-  slowAt = Infinity;
   wasSlow = false;
   endedAt = 0;
   /** Whether an adaptive circuit has admitted the call as probe traffic. */
   isProbeTraffic = false;
   /** For a stream: when the caller got it, and when the caller first asked for an item. */
-  returnedAt = Infinity;
-  readAt = Infinity;
+  returnedAt: number | undefined;
+  readAt: number | undefined;
   /** The times of a stream's first and last item, and whether they have counted as a success. */
   items: { readonly firstAt: number; lastAt: number; isCounted: boolean } | undefined;
-  /** Passes the outcome to OpenTelemetry, if that is on. */
-  measure: Measurement | undefined;
 
   constructor(
     /** The generation that has admitted the call. Undefined without a view. */
@@ -83,7 +76,7 @@ export class Ticket {
 
   /** How long the caller has left its stream unread. That time is not the dependency's latency. */
   unreadTime(now: number): number {
-    return Math.max(Math.min(this.readAt, now) - this.returnedAt, 0);
+    return this.returnedAt === undefined ? 0 : Math.max((this.readAt ?? now) - this.returnedAt, 0);
   }
 
   /**

@@ -8,11 +8,15 @@ import type { Taken } from "./recorder/outcomes.js";
 import { MIN_WAIT, Throttle } from "./throttle.js";
 import type { Ticket } from "./ticket.js";
 
-/** Regular reports closer together than this, as by a flush, say nothing about a lack of answers. */
+/**
+ * Regular reports closer together than this, as by a flush, say nothing about a lack of answers.
+ */
 const MIN_CHECK = 500;
 /** Calls that still run are reported again after this time. */
 const REPEAT = 10_000;
-/** They are forgotten if nothing changes for this long, because a program can fail to end a call. */
+/**
+ * They are forgotten if nothing changes for this long, because a program can fail to end a call.
+ */
 const FORGET = 600_000;
 
 export class Unanswered {
@@ -32,28 +36,21 @@ export class Unanswered {
     return this.running + this.cancelled > 0;
   }
 
-  begin(ticket: Ticket): void {
-    ticket.isWaiting = true;
+  begin(): void {
     this.running++;
   }
 
-  private endWait(ticket: Ticket): void {
-    if (ticket.isWaiting && this.running > 0) this.running--;
-    ticket.isWaiting = false;
-  }
-
-  /** Follows a success, a failure or the first item of a stream. */
-  onAnswer(ticket: Ticket): void {
-    this.endWait(ticket);
-    this.hasAnswer = ticket.hasAnswer = true;
+  /** Follows the first answer of a call: a success, a failure or the first item of a stream. */
+  onAnswer(): void {
+    if (this.running > 0) this.running--;
+    this.hasAnswer = true;
     this.cancelled = 0;
     this.throttle = undefined;
   }
 
-  /** Follows an ignored call. */
+  /** Follows an ignored call that has had no answer. */
   onIgnored(ticket: Ticket, now: number): void {
-    this.endWait(ticket);
-    if (ticket.hasAnswer) return;
+    if (ticket.running && this.running > 0) this.running--;
     if (!ticket.isAbandoned || now - ticket.began < MIN_WAIT) return this.throttle?.onOtherEnd();
     this.cancelled++;
     (this.throttle ??= new Throttle()).onCancel(ticket.began, now);

@@ -33,55 +33,6 @@ export interface Shedding {
   readonly reason: string | undefined;
 }
 
-/** When and how the cluster wants outcomes reported. */
-export class Reporting {
-  /** Whether each failure is reported at once. */
-  readonly failures: boolean;
-  /** Whether the first success after this view is reported at once. */
-  readonly nextSuccess: boolean;
-  /** Whether a call is reported at once when it becomes slow. */
-  readonly slowCalls: boolean;
-  /** Whether a failure is reported at once if its error says when to try again. */
-  readonly retryAfter: boolean;
-  /** The fraction of the successes that are sampled. Undefined if all calls count as sampled. */
-  readonly share: number | undefined;
-  /** Failures are sampled this many times as often. */
-  readonly failureFactor: number;
-  /** If the N failures of a hold come within N times this duration, all count as sampled. */
-  readonly burst: number;
-  /** The longest time between two regular reports. */
-  readonly every: number;
-  /** The most calls between two regular reports. */
-  readonly everyCalls: number;
-  /** Whether regular reports must state all calls since the last one, for a failure rate. */
-  readonly rates: boolean;
-  /** Whether reports must state the order of the outcomes. */
-  readonly order: boolean;
-  /** Whether reports must state the number of running calls, and the durations of calls. */
-  readonly load: boolean;
-  /** Whether the first item of a stream counts as a success. */
-  readonly firstItems: boolean;
-  /** Whether the client must count the calls since the last regular report. */
-  readonly needsPeriod: boolean;
-
-  constructor(report: wire.Reporting) {
-    this.failures = report.failures ?? false;
-    this.nextSuccess = report.next_success ?? false;
-    this.slowCalls = report.slow_calls ?? false;
-    this.retryAfter = report.retry_after ?? false;
-    this.share = report.share;
-    this.failureFactor = Math.max(report.failure_factor ?? 1, 1);
-    this.burst = report.burst_ms ?? 0;
-    this.every = wire.limit(report.every_ms);
-    this.everyCalls = wire.limit(report.every_calls);
-    this.rates = report.rates ?? false;
-    this.order = report.order ?? false;
-    this.load = report.load ?? false;
-    this.firstItems = report.first_items ?? false;
-    this.needsPeriod = this.rates || this.everyCalls < Infinity;
-  }
-}
-
 /**
  * The offline breaker opens for the time `open`: after `failures` in a row, or at the `rate` among
  * at least `minCalls` of the last `window`. A `rate` of 0 turns that rule off.

@@ -33,7 +33,7 @@ const dropped = new FinalizationRegistry<ReadableStreamDefaultReader>((reader) =
 /** Returns the function that follows the result, if that is a good response with an unread body. */
 export function bodyFollowerOf(result: object): ((stream: Stream) => Promise<void>) | undefined {
   try {
-    if (Reflect.get(result, Symbol.toStringTag) !== "Response") return undefined;
+    if ((result as { [Symbol.toStringTag]?: unknown })[Symbol.toStringTag] !== "Response") return undefined;
     const response = result as Response;
     const { body, bodyUsed, status } = response;
     if (!(body instanceof ReadableStream) || body.locked || bodyUsed || status >= 400) return undefined;
@@ -47,7 +47,9 @@ export function bodyFollowerOf(result: object): ((stream: Stream) => Promise<voi
   }
 }
 
-/** No closure in here may refer to `response` or `body`, or a pending read would keep them alive. */
+/**
+ * No closure in here may refer to `response` or `body`, or a pending read would keep them alive.
+ */
 async function follow(response: Response, source: ReadableStream<unknown>, stream: Stream): Promise<void> {
   const hasBytes = attempt(() => (source.getReader({ mode: "byob" }).releaseLock(), true));
   const passing = {

@@ -4,26 +4,15 @@
  * docs/guide/streams.md. Times are in milliseconds.
  */
 
-import type { Gate } from "../admission/gate.js";
-import type { Ticket } from "../admission/ticket.js";
 import { TimeoutError } from "../base/errors.js";
-import { isCausedBy } from "../outcome/classifier.js";
+import { afterProgramTime } from "../base/time.js";
+import { hasCause } from "../outcome/error-source.js";
 import type { Finisher } from "./finisher.js";
 
 /** If nobody begins to read within this time, the caller has only wanted the headers. */
 const UNREAD = 1000;
 /** A reader that asks for no item for this long has dropped its stream. */
 const DROPPED = 30_000;
-
-export interface StreamPlan {
-  readonly finisher: Finisher;
-  /** The longest wait for an item, or `Infinity`. */
-  readonly streamTimeout: number;
-  /** The caller's signal is an option of the call. It ends a wait, and aborts the action's one. */
-  readonly obeysSignal: boolean;
-  /** Whether the error that ends the call is the caller's own, whatever it looks like. */
-  readonly isMistake?: (() => boolean) | undefined;
-}
 
 interface Source {
   /** The work begins only with the first read, so an unread stream shows nothing. */
@@ -47,52 +36,54 @@ export class Stream {
   private source: Source | undefined;
   /** Rejects each wait of the reader. */
   private readonly waits = new Set<(error: unknown) => void>();
-  private cancelTimer: (() => void) | undefined;
+  /** When the reader counts as gone, unless it asks for an item before. */
+  private goneAt = 0;
+  private cancelReaderTimer: (() => void) | undefined;
+  private cancelTimeout: (() => void) | undefined;
 
   constructor(
-    private readonly gate: Gate,
-    private readonly ticket: Ticket,
-    private readonly plan: StreamPlan,
-    private readonly args: unknown[],
-    private readonly signal: AbortSignal | undefined,
+    private readonly finisher: Finisher,
     /** Aborts the signal that the action has got. */
     private readonly controller: AbortController | undefined,
   ) {}
 
   /** The caller gets the stream now. */
   handOver(source: Source): void {
+    const { gate, ticket, rules } = this.finisher;
     this.source = source;
-    this.ticket.returnedAt = this.gate.context.clock.now();
-    this.gate.recorder.load.noteStream(this.plan.streamTimeout);
-    this.setTimer();
+    ticket.returnedAt = gate.context.clock.now();
+    gate.recorder.load.noteStream(rules.streamTimeout);
+    this.setTimers();
   }
 
   /** Waits for `work`, but rejects if no item arrives for `streamTimeout`. */
   limit<T>(work: Promise<T>): Promise<T> {
-    const { promise, resolve, reject } = Promise.withResolvers<T>();
-    this.waits.add(reject);
-    this.setTimer();
-    work.then(resolve, reject);
-    return promise.finally(() => {
-      this.waits.delete(reject);
-      this.setTimer();
+    return new Promise((resolve, reject) => {
+      const endWait = (): unknown => this.waits.delete(reject) && this.setTimers();
+      this.waits.add(reject);
+      this.setTimers();
+      work.then(
+        (result) => (endWait(), resolve(result)),
+        (error: unknown) => (endWait(), reject(error)),
+      );
     });
   }
 
   /** Gets the next result for the reader, and counts it. */
   async read<Next extends { done?: boolean }>(advance: () => Promise<Next>, step: Step): Promise<Next> {
-    const { gate, ticket, plan, args, signal } = this;
+    const { gate, ticket, signal } = this.finisher;
     const { leavesWith, isLate = false } = step;
     const tooLate = isLate || !!signal?.aborted;
     const fail = (error: unknown): void => {
-      const mistaken = leavesWith?.some((given) => isCausedBy(error, given)) ?? !!plan.isMistake?.();
-      const circumstances = { args, signal, tooLate, obeysSignal: plan.obeysSignal, mistaken };
-      if (ticket.running) plan.finisher.endWithError(gate, ticket, error, circumstances);
-      this.setTimer();
+      const mistaken = leavesWith?.some(
+        (given) => error === given || hasCause(error, (link) => link === given),
+      );
+      if (ticket.running) this.finisher.endWithError(error, tooLate, mistaken);
+      this.setTimers();
     };
-    if (!leavesWith && ticket.readAt === Infinity) ticket.readAt = gate.context.clock.now();
+    if (!leavesWith) ticket.readAt ??= gate.context.clock.now();
     try {
-      const work = Promise.resolve(ticket.canShare ? gate.nesting.run(ticket, advance) : advance());
+      const work = Promise.resolve(ticket.isMarked ? gate.nesting.run(ticket, advance) : advance());
       const next = await (leavesWith ? work : this.limit(work));
       if (!next.done) this.item();
       else if (leavesWith) this.leave();
@@ -107,49 +98,60 @@ export class Stream {
   }
 
   item(): void {
-    if (this.ticket.running) this.gate.item(this.ticket);
-    this.setTimer();
+    this.finisher.gate.item(this.finisher.ticket);
+    this.setTimers();
   }
 
   end(outcome: "success" | "ignored"): void {
-    if (this.ticket.running) this.plan.finisher.end(this.gate, this.ticket, outcome);
-    this.setTimer();
+    this.finisher.end(outcome);
+    this.setTimers();
   }
 
   /** The reader has stopped early. An unanswered wait does not count as a success. */
   leave(): void {
-    this.end(this.ticket.items || this.isUnread ? "success" : "ignored");
+    this.end(this.finisher.ticket.items || this.isUnread ? "success" : "ignored");
   }
 
   /** Whether the dependency has answered with a stream that the caller has not asked to read. */
   private get isUnread(): boolean {
-    return this.ticket.readAt === Infinity && !this.source?.isLazy;
+    return this.finisher.ticket.readAt === undefined && !this.source?.isLazy;
   }
 
-  /** A stream has one timer: for the dependency while the reader waits, and else for the reader. */
-  private setTimer(): void {
-    const { ticket, source, waits, plan } = this;
-    const { clock } = this.gate.context;
-    this.cancelTimer?.();
-    this.cancelTimer = undefined;
-    if (waits.size === 0 && source && ticket.running) {
-      this.cancelTimer = clock.after(this.isUnread ? UNREAD : DROPPED, () => {
-        if (this.isUnread) source.onUnread?.();
-        this.leave();
-      });
-    } else if (waits.size > 0 && plan.streamTimeout < Infinity) {
+  /** Times the dependency while the reader waits, and otherwise the reader. */
+  private setTimers(): void {
+    const { gate, ticket, rules } = this.finisher;
+    const { clock } = gate.context;
+    this.cancelTimeout?.();
+    this.cancelTimeout = undefined;
+    if (!ticket.running) this.cancelReaderTimer?.();
+    if (this.waits.size === 0 && this.source && ticket.running) {
+      const delay = this.isUnread ? UNREAD : DROPPED;
+      this.goneAt = clock.now() + delay;
+      if (!this.cancelReaderTimer) this.awaitReader(delay);
+    } else if (this.waits.size > 0 && rules.streamTimeout < Infinity) {
       const now = clock.now();
-      const spent = ticket.hasAnswer ? 0 : now - ticket.began - ticket.unreadTime(now);
-      // A test can replace its fake timers before this one is cleared.
-      const clear = clearTimeout;
-      const timer = setTimeout(() => this.timeOut(), Math.max(plan.streamTimeout - spent, 0));
-      this.cancelTimer = () => clear(timer);
+      const spent = ticket.items || !ticket.running ? 0 : now - ticket.began - ticket.unreadTime(now);
+      this.cancelTimeout = afterProgramTime(Math.max(rules.streamTimeout - spent, 0), () => this.timeOut());
     }
   }
 
+  /** A new timer would cost more than the rest of an item, so this one only moves when it fires. */
+  private awaitReader(delay: number): void {
+    const { clock } = this.finisher.gate.context;
+    const { goneAt } = this;
+    this.cancelReaderTimer = clock.after(delay, () => {
+      this.cancelReaderTimer = undefined;
+      if (this.waits.size > 0) return;
+      if (this.goneAt > goneAt) return this.awaitReader(this.goneAt - clock.now());
+      if (this.isUnread) this.source?.onUnread?.();
+      this.leave();
+    });
+  }
+
   private timeOut(): void {
-    const error = (this.error = new TimeoutError(this.plan.streamTimeout));
+    const error = (this.error = new TimeoutError(this.finisher.rules.streamTimeout));
     for (const reject of this.waits) reject(error);
+    this.waits.clear();
     this.controller?.abort(error);
     // The reader gets the timeout, so an error of the cleanup has no receiver.
     this.source?.cancel(error).catch(() => undefined);

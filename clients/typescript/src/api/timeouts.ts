@@ -4,7 +4,7 @@
  */
 
 import { checkNumber, TimeoutError } from "../base/errors.js";
-import { hasRealTimers, later, now } from "../base/time.js";
+import { afterProgramTime, hasRealTimers, later, now } from "../base/time.js";
 
 /** The longest delay of a timer. */
 const MAX_TIMEOUT = 2 ** 31 - 2;
@@ -43,11 +43,15 @@ export class Timeouts {
     private readonly shared: boolean,
   ) {}
 
-  add(reject: Running["reject"]): Running {
-    const [began, previous] = [now(), this.last];
+  /** `began` saves a reading of the real clock, if the caller has just made one. */
+  add(reject: Running["reject"], began = now()): Running {
+    const previous = this.last;
     const call: Running = { began, reject, error: undefined, previous, next: undefined, clear: undefined };
     // A test can replace or clear its fake timers between any two calls.
-    if (!this.shared || !hasRealTimers()) return this.giveTimer(call);
+    if (!this.shared || !hasRealTimers()) {
+      call.clear = afterProgramTime(this.limit, this.fail.bind(this, call));
+      return call;
+    }
     if (this.last) {
       this.last.next = call;
     } else {
@@ -69,13 +73,6 @@ export class Timeouts {
     if (next) next.previous = previous;
     else this.last = previous;
     if (!this.first) this.timer?.unref();
-  }
-
-  private giveTimer(call: Running): Running {
-    const clear = clearTimeout;
-    const timer = setTimeout(() => this.fail(call), this.limit);
-    call.clear = () => clear(timer);
-    return call;
   }
 
   private arm({ began }: Running, time: number): void {

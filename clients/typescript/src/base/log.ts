@@ -42,14 +42,14 @@ export class Log {
   }
 
   /** Runs a function of the program. Its errors are logged, also those of its promise. */
-  guard(name: string, work: () => unknown): unknown {
-    const report = (error: unknown): void => this.warn(`${name} failed`, messageOf(error));
+  guard<Args extends unknown[]>(name: string, work: (...args: Args) => unknown, ...args: Args): unknown {
     try {
-      const result = work();
-      if (isPromise(result)) result.catch(report);
+      const result = work(...args);
+      if (result && isPromise(result))
+        result.catch((error: unknown) => this.warn(`${name} failed`, messageOf(error)));
       return result;
     } catch (error) {
-      return report(error);
+      return this.warn(`${name} failed`, messageOf(error));
     }
   }
 

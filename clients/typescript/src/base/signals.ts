@@ -1,9 +1,6 @@
-/** Helpers to listen to the `AbortSignal`s of callers and to combine them. */
+/** Helpers to find the `AbortSignal`s of callers and to listen to them. */
 
 const listeners = new WeakMap<AbortSignal, Set<() => void>>();
-/** A signal that `either` has made keeps its controller alive. */
-const controllers = new WeakMap<AbortSignal, AbortController>();
-const unused = new FinalizationRegistry<() => void>((stopListening) => stopListening());
 
 /**
  * Calls `listener` when `signal` aborts, until the returned function is called. Node.js warns of
@@ -20,24 +17,6 @@ export function onAbort(signal: AbortSignal, listener: () => void): () => void {
 
 function dispatch(this: AbortSignal): void {
   for (const listener of listeners.get(this) ?? []) listener();
-}
-
-/** A signal that aborts with the call's own signal, and with the caller's if there is one. */
-export function either(own: AbortSignal, other: AbortSignal | false | undefined): AbortSignal {
-  if (!other) return own;
-  // Node.js has `any` from 20.3.
-  if (Reflect.has(AbortSignal, "any")) return AbortSignal.any([own, other]);
-  if (other.aborted) return other;
-  const both = new AbortController();
-  controllers.set(both.signal, both);
-  own.addEventListener("abort", () => both.abort(own.reason));
-  unused.register(both, forward(other, new WeakRef(both)));
-  return both.signal;
-}
-
-/** The caller's signal can outlive many calls, so it holds their controllers only weakly. */
-function forward(signal: AbortSignal, controller: WeakRef<AbortController>): () => void {
-  return onAbort(signal, () => controller.deref()?.abort(signal.reason));
 }
 
 /** The first argument that is a signal, or that has one as `signal`. */

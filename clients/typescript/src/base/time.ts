@@ -48,6 +48,17 @@ export function later(delay: number, action: () => void): NodeJS.Timeout {
   return detached(() => start(action, asDelay(delay)).unref());
 }
 
+/**
+ * Runs `action` after `delay` by the global timers, which a test can have replaced. The timer keeps
+ * the process alive. Returns the function that cancels it.
+ */
+export function afterProgramTime(delay: number, action: () => void): () => void {
+  // A test can replace its fake timers before this one is cleared.
+  const clearOwn = clearTimeout;
+  const timer = setTimeout(action, delay);
+  return () => clearOwn(timer);
+}
+
 export function cancel(timer: NodeJS.Timeout | undefined): void {
   clear(timer);
 }

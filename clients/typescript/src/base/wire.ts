@@ -48,6 +48,7 @@ export interface Wanted {
   register?: Registration | undefined;
 }
 
+/** When and how the cluster wants outcomes reported. Without `share`, all calls are sampled. */
 export interface Reporting {
   failures?: boolean;
   next_success?: boolean;

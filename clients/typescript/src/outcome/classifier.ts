@@ -7,10 +7,9 @@ import { isPromise } from "node:util/types";
 
 import { attempt, messageOf, RejectedError } from "../base/errors.js";
 import { checkFailureOptions, checkFunctions, type FailureOptions } from "../base/hooks.js";
-import type { Log } from "../base/log.js";
 import type { Settings } from "../base/settings.js";
-import { errorSource, type ErrorSource, chainOf, inspect, speaksOfAbort } from "./error-source.js";
-import { type ClassLookup, describeError, type Failure } from "./failure.js";
+import { type ErrorSource, inspect } from "./error-source.js";
+import { type ClassLookup, describeError, type Failure, type Stated } from "./failure.js";
 
 /** `aborted` is a cancellation by an `AbortError`, to which no filter applies. */
 export type Classification = "success" | "failure" | "ignored" | "cancelled" | "aborted";
@@ -22,134 +21,64 @@ export interface ClassifierOptions extends FailureOptions {
   ignore?: Filter | undefined;
 }
 
-/** What is known about a call besides its error. */
-export interface Circumstances {
-  readonly args: unknown[];
-  readonly signal: AbortSignal | undefined;
-  /** The signal had aborted when the call began. */
-  readonly tooLate: boolean;
-  /** The signal is an option of the call, so it explains any error after its abort. */
-  readonly obeysSignal: boolean;
-  /** The caller has made a mistake that the error does not show. */
-  readonly mistaken?: boolean;
-}
-
-/** What the program or an adapter says about a failure. */
-export interface Stated {
-  readonly errorClass?: string | undefined;
-  readonly retryAfter?: number | undefined;
-  /** The error is no thrown value, but a reason that the program or an adapter has written. */
-  readonly isReason?: boolean;
-  /** The program itself has declared the call a failure. */
-  readonly isStated?: boolean;
-  /** An adapter has taken the class from this response, which has the facts. */
-  readonly response?: object;
-}
-
-/** What the receiver of a failure wants to know about it. */
-export interface Demands {
-  readonly rules: ClassLookup;
-  /** The receiver wants the durations of failures. */
-  readonly isTimed: boolean;
+/** What the judgement of a failure or a response needs to know about its circuit. */
+export interface CircuitRules {
+  readonly view: { readonly classes: ClassLookup };
+  /** With `load`, the cluster wants the durations of calls, as for an adaptive circuit. */
+  readonly report: { readonly load?: boolean };
   readonly isAdaptive: boolean;
 }
 
 /** No method throws, whatever the error or the functions of the program do. */
 export class Classifier {
+  /** After so many milliseconds, a cancelled call is a failure. */
+  readonly dropLimit: number | undefined;
   private readonly options: ClassifierOptions;
 
   /** Throws a `ConfigError` for an option of the wrong kind. `options` precede the settings. */
-  constructor(options: ClassifierOptions) {
+  constructor(
+    options: ClassifierOptions,
+    private readonly settings: Settings,
+  ) {
     const { errorFilter, ignore } = options;
     checkFunctions({ errorFilter, ignore });
     this.options = { ...checkFailureOptions(options), errorFilter, ignore };
+    this.dropLimit = options.dropLimit ?? settings.failures.dropLimit;
   }
 
-  /**
-   * After so many milliseconds, a cancelled call is a failure. Undefined if the program sets none.
-   */
-  dropLimit(settings: Settings): number | undefined {
-    return this.options.dropLimit ?? settings.failures.dropLimit;
-  }
-
-  /**
-   * `source` is the result of `sourceOfCallError`. `hasOtherSuccess` says whether another call has
-   * succeeded while this one ran.
-   */
-  classify(
-    error: unknown,
-    source: ErrorSource,
-    { args, tooLate }: Circumstances,
-    log: Log,
-    hasOtherSuccess: () => boolean,
-  ): Classification {
+  /** `args` are the arguments of the call, which the filters get. */
+  classify(error: unknown, source: ErrorSource, args: unknown[]): Classification {
     if (source === "cancelled" && attempt(() => inspect(error).name === "AbortError")) return "aborted";
-    const filtered = this.filter(error, args, log);
-    if (filtered) return filtered;
-    if (source === "cancelled") return "cancelled";
-    // A success meanwhile shows that the slots of a pool are held by calls that get answers.
-    if (source === "pool" && hasOtherSuccess()) return "ignored";
-    return source === "caller" || (source === "timeout" && tooLate) ? "ignored" : "failure";
-  }
-
-  /** Gives an error that is a failure its reason, class and facts. */
-  describe(
-    error: unknown,
-    source: ErrorSource | undefined,
-    stated: Stated,
-    settings: Settings,
-    demands: Demands,
-  ): Failure {
-    const choose = (name: "reason" | "classify"): string | undefined => {
-      const chooser = this.options[name] ?? settings.failures[name];
-      const choice = chooser && settings.log.guard(name, () => chooser(error));
-      return typeof choice === "string" || typeof choice === "number" ? String(choice) : undefined;
-    };
-    const [reason, errorClass] = [choose("reason"), stated.errorClass ?? choose("classify")];
-    const evidence = errorClass === undefined ? error : stated.response;
-    return describeError(error, {
-      reason,
-      errorClass,
-      evidence,
-      isStated: stated.isStated,
-      isAdaptive: demands.isAdaptive,
-      isTimed: demands.isTimed,
-      isTimeout: source === "timeout",
-      rules: demands.rules,
-      retryAfter: stated.retryAfter,
-      typeOnly: settings.reasons === "type" && !stated.isReason,
-    });
-  }
-
-  private filter(error: unknown, args: unknown[], log: Log): "success" | "ignored" | undefined {
     try {
       if (error instanceof RejectedError || holds(this.options.ignore, error, args)) return "ignored";
       if (holds(this.options.errorFilter, error, args)) return "success";
     } catch (trouble) {
-      log.warn("an error counts as a failure, as its filter failed", messageOf(trouble));
+      this.settings.log.warn("an error counts as a failure, as its filter failed", messageOf(trouble));
     }
-    return undefined;
+    return source === "cancelled" ? source : source === "caller" ? "ignored" : "failure";
   }
-}
 
-/** The source of a call's error. An abort of the caller's signal can explain the error. */
-export function sourceOfCallError(
-  error: unknown,
-  { signal, obeysSignal, mistaken }: Circumstances,
-): ErrorSource {
-  const source = mistaken ? "caller" : findErrorSource(error, signal);
-  if (source === "dependency" && signal?.aborted && (obeysSignal || attempt(() => speaksOfAbort(error)))) {
-    return findErrorSource(signal.reason, signal);
+  /** Gives an error that is a failure its reason, class and facts. */
+  describe(error: unknown, source: ErrorSource | undefined, stated: Stated, circuit: CircuitRules): Failure {
+    return describeError(error, {
+      reason: this.choose("reason", error),
+      errorClass: stated.errorClass ?? this.choose("classify", error),
+      retryAfter: stated.retryAfter,
+      response: stated.response,
+      isStated: stated.isStated,
+      isTimeout: source === "timeout",
+      rules: circuit.view.classes,
+      typeOnly: this.settings.reasons === "type" && !stated.isReason,
+      isTimed: circuit.report.load,
+      isAdaptive: circuit.isAdaptive,
+    });
   }
-  return source;
-}
 
-export function isCausedBy(error: unknown, cause: unknown): boolean {
-  return error === cause || !!attempt(() => chainOf(error).some((link) => link === cause));
-}
-
-export function findErrorSource(error: unknown, signal?: AbortSignal): ErrorSource {
-  return attempt(() => errorSource(error, signal)) ?? "dependency";
+  private choose(name: "reason" | "classify", error: unknown): string | undefined {
+    const chooser = this.options[name] ?? this.settings.failures[name];
+    const choice = chooser && this.settings.log.guard(name, chooser, error);
+    return typeof choice === "string" || typeof choice === "number" ? String(choice) : undefined;
+  }
 }
 
 function holds(filter: Filter | undefined, error: unknown, args: unknown[]): boolean {

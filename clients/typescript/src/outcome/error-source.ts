@@ -1,13 +1,13 @@
 /**
  * Finds the source of an error: the dependency, a timeout, a cancellation or the caller's own
  * mistake. That decides whether the error counts against the circuit. The evidence is what fetch,
- * undici, axios, got, node-fetch, grpc-js and the modules of Node.js put into their errors. All
- * functions here can throw, because an error's getters can.
+ * undici, axios, got, node-fetch, grpc-js and the modules of Node.js put into their errors. An
+ * error's getters can throw, and so can the functions here unless they say otherwise.
  */
 
 import { runInThisContext } from "node:vm";
 
-import { messageOf, RejectedError } from "../base/errors.js";
+import { attempt, messageOf, RejectedError } from "../base/errors.js";
 import { get, handled, isText } from "../base/fields.js";
 import { isAbortReason } from "./aborts.js";
 
@@ -101,8 +101,17 @@ const DISPATCHERS = [1, 2].map((version) => Symbol.for(`undici.globalDispatcher.
 /** In Jest, the modules of Node.js have another global object than this one. */
 const GLOBALS = [globalThis, runInThisContext("globalThis") as object];
 
-/** The source of an error. `signal` is the caller's, if the client knows it. */
-export function errorSource(error: unknown, signal?: AbortSignal, depth = 0): ErrorSource {
+/** Never throws. `signal` is the caller's, if the client knows it. */
+export function findErrorSource(error: unknown, signal?: AbortSignal): ErrorSource {
+  return attempt(() => errorSource(error, signal)) ?? "dependency";
+}
+
+/** Whether the error or one of its causes passes the test. Never throws. */
+export function hasCause(error: unknown, test: (link: Thrown) => unknown): boolean {
+  return !!attempt(() => chainOf(error).some(test));
+}
+
+function errorSource(error: unknown, signal?: AbortSignal, depth = 0): ErrorSource {
   const chain = chainOf(error);
   if (chain.some((link) => link instanceof RejectedError || isRejectionByProxy(link))) return "caller";
   const shown = signal?.aborted ? signal : get(inspect(error), "config")?.signal;
@@ -123,7 +132,7 @@ export function errorSource(error: unknown, signal?: AbortSignal, depth = 0): Er
   }
   if (isBadRedirect(chain)) return "dependency";
   if (chain.some(isMistake)) return "caller";
-  if (chain.some((link) => !responseStatus(link) && POOL_TEXT.test(messageOf(link)))) return "pool";
+  if (chain.some((link) => POOL_TEXT.test(messageOf(link)) && !responseStatus(link))) return "pool";
   const members = chain.map((link) => get(link, "errors")).find(Array.isArray) as unknown[] | undefined;
   if (members?.length && depth < MAX_GROUP_DEPTH) {
     const sources = new Set(members.map((member) => errorSource(member, signal, depth + 1)));
@@ -139,18 +148,17 @@ export function errorSource(error: unknown, signal?: AbortSignal, depth = 0): Er
 }
 
 /**
- * Whether an aborted signal explains an error of an unknown type, as a minified bundle has them.
- * An action need not obey a signal among its arguments, so other errors remain failures.
+ * Whether an aborted signal explains an error of an unknown type, as a minified bundle has them. An
+ * action need not obey a signal among its arguments, so other errors remain failures. Never throws.
  */
 export function speaksOfAbort(error: unknown): boolean {
-  const chain = chainOf(error);
-  if (chain.some((link) => responseStatus(link) ?? get(link, "code"))) return false;
-  return chain.some((link) => ABORT_TEXT.test(messageOf(link).slice(0, 100)));
+  const isUnknown = attempt(() => !chainOf(error).some((link) => responseStatus(link) ?? get(link, "code")));
+  return !!isUnknown && hasCause(error, (link) => ABORT_TEXT.test(messageOf(link).slice(0, 100)));
 }
 
 /** Whether the error is that of a function that blocks, such as `execFileSync`. */
-export function isFromBlockingCall(error: unknown): boolean {
-  return chainOf(error).some(({ syscall }) => isText(syscall) && syscall.startsWith("spawnSync"));
+export function isFromBlockingCall({ syscall }: Thrown): boolean {
+  return isText(syscall) && syscall.startsWith("spawnSync");
 }
 
 /** The name of a gRPC status in the specification. */

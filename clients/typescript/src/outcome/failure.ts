@@ -1,74 +1,55 @@
 /** Describes a failed call to the fleet: a reason without secrets, a class, and facts. */
 
 import { attempt, messageOf, TimeoutError } from "../base/errors.js";
-import { get, handled, isText } from "../base/fields.js";
+import { get, isText } from "../base/fields.js";
 import type { Facts } from "../base/wire.js";
-import {
-  canHaveBody,
-  chainOf,
-  GRPC_CODES,
-  grpcCode,
-  inspect,
-  isStatus,
-  responseStatus,
-  type Thrown,
-  typeOf,
-} from "./error-source.js";
-import { type Chain, chainsOf } from "./chains.js";
-import { factsIn } from "./facts.js";
-import { cut, NO_TEXT, reasonOf } from "./reason.js";
-import { boundRetryAfter, parseRetryAfter } from "./retry-after.js";
-import { withoutStatement } from "./statements.js";
-import { isWord, typesOf } from "./type-names.js";
-import { typeReasonOf } from "./type-reason.js";
 import { clientErrorIn, isClientError } from "./client-errors.js";
-
-export { parseRetryAfter };
+import { chainOf, GRPC_CODES } from "./error-source.js";
+import { findFacts } from "./facts.js";
+import { type Findings, findingsOf } from "./findings.js";
+import { cut, NO_TEXT, reasonOf, startOf } from "./reason.js";
+import { boundRetryAfter } from "./retry-after.js";
+import { withoutStatement } from "./statements.js";
+import { typeReasonOf } from "./type-reason.js";
 
 /** The class of a call that has passed a deadline. */
-export const TIMEOUT = "timeout";
+const TIMEOUT = "timeout";
+const MAX_CLASS = 64;
+/** Of a longer text, a failure keeps only the start, because it can wait long for its report. */
+const LARGE_TEXT = 16_384;
 
 /**
- * Of many failures, only the last is reported, so a text keeps its secrets until it is read.
- * A failure holds no error: that can change, refers to other objects, and its getters can throw.
+ * Of many failures, only the last is reported, so the reason and the text are built when they are
+ * read. A failure holds no error: that can change, refers to other objects, and its getters can
+ * throw.
  */
 export class Failure {
-  #text: string;
-  #isPublic = false;
+  #isClean = false;
 
   constructor(
-    text: string,
+    private message: string,
+    /** What the error says besides its message. Undefined if the program has chosen the message. */
+    private readonly findings: Findings | undefined,
     readonly errorClass: string,
-    readonly retryAfter?: number,
+    readonly retryAfter: number | undefined,
     /** Lost time excuses a timeout, also if a rule has given it another class. */
-    readonly isTimeout = errorClass === TIMEOUT,
-    readonly facts?: Facts,
-    /** With it, the text stays in this process. */
-    private readonly typeReason?: string,
-  ) {
-    this.#text = text;
-  }
+    readonly isTimeout: boolean,
+    readonly facts: Facts | undefined,
+    /** The reason, or a function that builds it. With one, the text stays in this process. */
+    private typeReason: string | (() => string) | undefined,
+  ) {}
 
   /** What the fleet reads. */
   get reason(): string {
+    if (typeof this.typeReason === "function") this.typeReason = this.typeReason();
     return this.typeReason ?? this.text;
   }
 
   /** The cleaned text, for the log of this process. */
   get text(): string {
-    this.prepare();
-    return this.#text;
-  }
-
-  /** Cleans the text at once, and so lets go of a long one. */
-  prepare(): void {
-    if (!this.#isPublic) this.#text = reasonOf(this.#text);
-    this.#isPublic = true;
-  }
-
-  /** Whether the text is too long to wait for more than one report. */
-  get isLarge(): boolean {
-    return this.#text.length > LARGE_TEXT;
+    if (!this.#isClean) this.message = reasonOf((this.findings && answerIn(this.findings)) ?? this.message);
+    this.#isClean = true;
+    return this.message;
   }
 }
 
@@ -76,82 +57,115 @@ export class Failure {
 export interface ClassLookup {
   /** Whether the user has a rule for this name. */
   states(name: string): boolean;
+  counts(errorClass: string): boolean;
   ignores(errorClass: string): boolean;
 }
 
-/** The choices of the program and the circuit. They replace what the client finds in an error. */
-export interface Choices {
-  readonly reason?: string | undefined;
+/** What the program or an adapter says about a failure. */
+export interface Stated {
   readonly errorClass?: string | undefined;
   readonly retryAfter?: number | undefined;
+  /** The error is no thrown value, but a reason that the program or an adapter has written. */
+  readonly isReason?: boolean;
+  /** The program itself has declared the call a failure. */
+  readonly isStated?: boolean | undefined;
+  /** An adapter has taken the class from this response, which has the facts. */
+  readonly response?: object | undefined;
+}
+
+/** The choices of the program and the circuit. They replace what the client finds in an error. */
+export interface Choices extends Stated {
+  readonly reason?: string | undefined;
   readonly isTimeout?: boolean;
   readonly rules?: ClassLookup;
   /** The reason has the error's type and facts, and nothing of its text. */
   readonly typeOnly?: boolean;
-  /** The error or the response that has the facts. Without it, the failure has none. */
-  readonly evidence?: unknown;
   /** The cluster wants the durations of failures, so facts that repeat the class stay. */
-  readonly isTimed?: boolean;
-  /** The program itself has declared the call a failure. */
-  readonly isStated?: boolean | undefined;
+  readonly isTimed?: boolean | undefined;
   readonly isAdaptive?: boolean;
 }
 
-const MAX_CLASS = 64;
-const LARGE_TEXT = 16_384;
-
 /** Describes anything that can be thrown. The function itself never throws. */
 export function describeError(error: unknown, choices: Choices = {}): Failure {
-  // The reason and the facts share one search, so that it runs each getter once.
-  let chains: Chain[] | undefined;
-  const search = (owner: unknown): Chain[] =>
-    owner === error ? (chains ??= chainsOf(error)) : chainsOf(owner);
-  const needsText = choices.reason === undefined;
-  const found = examine(error, () => (needsText ? clientErrorIn(search(error)) : undefined));
+  const { reason, rules } = choices;
+  const found = findingsOf(error);
   const ownClass = (choices.isTimeout ? TIMEOUT : found.errorClass) ?? "";
   const derived = choices.errorClass ?? ownClass;
   // A rule that ignores the derived class wins over one for the type.
-  const names =
-    choices.errorClass === undefined && !choices.rules?.ignores(derived) ? found.names : undefined;
-  const errorClass = names?.find((name) => choices.rules?.states(name)) ?? className(derived);
+  const names = choices.errorClass === undefined && !rules?.ignores(derived) ? found.names : undefined;
+  const errorClass = names?.find((name) => rules?.states(name)) ?? className(derived);
   const retryAfter = choices.retryAfter ?? found.retryAfter ?? 0;
-  const wait = retryAfter > 0 ? boundRetryAfter(retryAfter) : undefined;
-  const facts = factsOf(choices, errorClass, search);
-  const typeReason =
-    needsText && choices.typeOnly
-      ? (attempt(() => timeoutReason(error)) ??
-        (typeReasonOf(search(error), found.type, ownClass) || errorClass || "error"))
-      : undefined;
-  return new Failure(choices.reason ?? found.text, errorClass, wait, derived === TIMEOUT, facts, typeReason);
+  const text = reason ?? textOf(error);
+  const needsType = reason === undefined && choices.typeOnly;
+  return new Failure(
+    text.length > LARGE_TEXT ? startOf(text) : text,
+    reason === undefined ? found : undefined,
+    errorClass,
+    retryAfter > 0 ? boundRetryAfter(retryAfter) : undefined,
+    derived === TIMEOUT,
+    factsOf(choices, errorClass, found),
+    needsType ? (timeoutReason(error) ?? lazyReason(found, ownClass, errorClass)) : undefined,
+  );
 }
 
-/**
- * The client's own timeout keeps its text. It is made again, because a program can amend a message.
- */
+/** A closure inside `describeError` would keep the error alive. */
+function lazyReason({ chains, type }: Findings, ownClass: string, errorClass: string): () => string {
+  return () => typeReasonOf(chains, type, ownClass) || errorClass || "error";
+}
+
+/** The client's own timeout keeps its text. It is rebuilt, as a program can amend a message. */
 function timeoutReason(error: unknown): string | undefined {
-  const limit: unknown = error instanceof TimeoutError && error.timeout;
+  const limit: unknown = attempt(() => error instanceof TimeoutError && error.timeout);
   return typeof limit === "number" ? `TimeoutError: timed out after ${limit} ms` : undefined;
 }
 
-function factsOf(
-  choices: Choices,
-  errorClass: string,
-  search: (error: unknown) => Chain[],
-): Facts | undefined {
-  const { evidence, isTimeout, retryAfter = 0, isTimed } = choices;
+/** The error's name and message, and the message of its cause: fetch only says "fetch failed". */
+function textOf(error: unknown): string {
+  if (typeof error === "string") return error;
+  try {
+    const chain = chainOf(error);
+    const [thrown = {}, cause] = chain;
+    const parts = [thrown.name, messageOf(error).trimStart(), cause && messageOf(get(thrown, "cause"))];
+    return withoutStatement(joined(parts), chain);
+  } catch {
+    // A getter has thrown.
+    return messageOf(error);
+  }
+}
+
+/** What replaces the message. SDKs put a response's body into it, and databases quote values. */
+function answerIn({ label, statusOfBody, chains }: Findings): string | undefined {
+  const answer = statusOfBody ? `HTTP status ${statusOfBody}` : clientErrorIn(chains);
+  return answer === undefined ? undefined : joined([label, answer]);
+}
+
+/** Joins the distinct texts. Unlike `join`, a template copies none of them. */
+function joined(parts: unknown[]): string {
+  let text = "";
+  parts.forEach((part, index) => {
+    if (isText(part) && parts.indexOf(part) === index) text = text ? `${text}: ${part}` : part;
+  });
+  return text;
+}
+
+function factsOf(choices: Choices, errorClass: string, found: Findings): Facts | undefined {
+  const { response, isTimeout, retryAfter = 0, isTimed } = choices;
   if (errorClass === TIMEOUT) return isTimed ? { timeout: true } : undefined;
-  if (evidence === undefined) return undefined;
-  const facts = isTimeout ? { timeout: true } : factsIn(search(evidence));
-  if (retryAfter > 0)
-    for (const each of facts.members ?? [facts]) each.retry_after_ms ??= boundRetryAfter(retryAfter);
+  // Facts must not overrule a class that the program has chosen.
+  if (choices.errorClass !== undefined && !response) return undefined;
+  let facts = isTimeout ? { timeout: true } : response ? findFacts(response) : found.facts;
+  if (retryAfter > 0) {
+    const timed = (each: Facts): Facts => ({ retry_after_ms: boundRetryAfter(retryAfter), ...each });
+    facts = facts.members ? { members: facts.members.map(timed) } : timed(facts);
+  }
   // Only its facts tell a client error from a failure that the program has stated.
   if (isClientError(facts)) {
     const isExempt =
       !choices.isStated || (choices.isAdaptive && facts.status !== 401 && facts.status !== 403);
     return isExempt ? facts : undefined;
   }
-  const [only, ...others] = Object.keys(facts);
-  if (others.length > 0) return facts;
+  const [only, second] = Object.keys(facts);
+  if (second) return facts;
   return !only || only === "network" || (!isTimed && repeatsClass(facts, errorClass)) ? undefined : facts;
 }
 
@@ -163,76 +177,4 @@ function repeatsClass({ status, codes }: Facts, errorClass: string): boolean {
 
 function className(text: string): string {
   return /^[ -~]{0,64}$/.test(text) ? text : cut(text, MAX_CLASS).replace(NO_TEXT, " ");
-}
-
-/** `findClientError` gives what replaces the message, if a database has refused the request. */
-function examine(
-  error: unknown,
-  findClientError: () => string | undefined,
-): Choices & { text: string; type?: string | undefined; names?: string[] } {
-  if (typeof error === "string") return { text: error };
-  try {
-    const chain = chainOf(error);
-    const [thrown = {}, cause] = chain;
-    const [type, status] = [typeOf(thrown), chain.map(responseStatus).find(isStatus)];
-    // Many SDKs put the response's body into their messages, and databases quote values.
-    const answer = status && canHaveBody(chain) ? `HTTP status ${status}` : findClientError();
-    // pg calls its errors `error`.
-    const shown = !status && type === "error" ? (typesOf(thrown)[0] ?? type) : type;
-    // The message of fetch is only "fetch failed".
-    const texts =
-      answer === undefined
-        ? [thrown.name, messageOf(error).trimStart(), cause && messageOf(get(thrown, "cause"))]
-        : [shown, answer];
-    // Unlike `join`, a template copies no text.
-    let text = "";
-    for (const [index, part] of texts.entries()) {
-      if (isText(part) && texts.indexOf(part) === index) text = text ? `${text}: ${part}` : part;
-    }
-    const headers = get(inspect(get(thrown, "response") ?? error), "headers");
-    const header = (name: "retry-after" | "date"): unknown =>
-      handled(headers?.get?.(name) ?? headers?.[name]);
-    return {
-      text: withoutStatement(text, chain),
-      type: isWord(shown) ? shown : typesOf(thrown)[0],
-      names: namesOf(thrown, cause, type).filter(isText),
-      errorClass: [
-        ...chain.map(statusOf),
-        get(thrown, "code"),
-        cause && get(cause, "code"),
-        thrown.name,
-      ].find(isWord),
-      retryAfter: parseRetryAfter(header("retry-after"), header("date")),
-    };
-  } catch {
-    // A getter has thrown.
-    return { text: findClientError() ?? messageOf(error) };
-  }
-}
-
-/** The status of HTTP or gRPC. */
-function statusOf(error: Thrown): string | undefined {
-  return [directStatus(error), error.$metadata?.httpStatusCode].find(isStatus)?.toString() ?? grpcCode(error);
-}
-
-/** The status of the error's response, or its own if it has none. */
-function directStatus(error: Thrown): number | undefined {
-  const answer = inspect(get(error, "response") ?? error);
-  return [get(answer, "status"), get(answer, "statusCode")].find(isStatus);
-}
-
-/**
- * The names that become the class if they have a rule, the best first: the type that a status or
- * `timeout` stands for, and the error's own status or code, such as axios's `ECONNABORTED`.
- */
-function namesOf(thrown: Thrown, cause: Thrown = {}, type = ""): unknown[] {
-  const own = directStatus(thrown)?.toString();
-  const timedOut = (error: Thrown): boolean =>
-    get(error, "code") === "ETIMEDOUT" || (isText(error.name) && error.name.includes("Timeout"));
-  const specific =
-    timedOut(thrown) || timedOut(cause)
-      ? undefined
-      : [own, get(thrown, "code"), get(cause, "code"), thrown.name].find(isText);
-  // Other types, such as the TypeError of fetch, would hide the codes of the network.
-  return [(type.includes("Timeout") || (responseStatus(thrown) && type !== "Error")) && type, specific];
 }

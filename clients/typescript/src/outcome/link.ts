@@ -130,6 +130,15 @@ export function readLink(error: object): Link {
   };
 }
 
+/**
+ * Whether a message can change what `readLink` finds. The cache of findings.ts treats all other
+ * messages as equal, so this must cover each rule that reads one, also in `isTimeout` and for
+ * Redis.
+ */
+export function isTelling(message: string): boolean {
+  return /[Tt][Ii][Mm][Ee]|^(?:\{|[A-Z]{3}|fetch failed$|Request aborted$)/.test(shorten(message));
+}
+
 /** Whether the error's list `errors` has members. Any other list is a part of a body. */
 export function isGroup(error: object): boolean {
   const errors = stored(error, "errors");

@@ -45,8 +45,7 @@ let last = { line: "", reason: "" };
 
 /** The first line of `text` without secrets, in at most 1 KiB. In doubt, it removes more. */
 export function reasonOf(text: string): string {
-  // A slice of a string keeps all of it alive.
-  const line = Buffer.from(firstLine(text)).toString();
+  const line = firstLine(text);
   if (line !== last.line) {
     let reason = line.replace(COMMAND, "").replace(/[^ ]+/g, (word) => cleanWord(word, MAX_DECODINGS));
     for (const label of LABELS) reason = reason.replace(label, mask);
@@ -62,9 +61,14 @@ export function cut(text: string, bytes: number): string {
   return text.slice(0, encoder.encodeInto(text.slice(0, bytes), new Uint8Array(bytes)).read);
 }
 
-function firstLine(text: string): string {
+/** As much of `text` as its reason can depend on. It is a copy, as a slice would keep all alive. */
+export function startOf(text: string): string {
   const start = Math.max(text.search(/[^ \t\r\n]/), 0);
-  const [whole = ""] = text.slice(start, start + MAX_LINE + 1).split(/[\r\n]/, 1);
+  return Buffer.from(text.slice(start, start + MAX_LINE + 1), "utf16le").toString("utf16le");
+}
+
+function firstLine(text: string): string {
+  const [whole = ""] = startOf(text).split(/[\r\n]/, 1);
   const kept = cut(whole, MAX_LINE);
   const line = kept.replace(NO_TEXT, " ");
   // Only the missing end of the last word could show that it is a password.

@@ -5,8 +5,9 @@ import { Readable } from "node:stream";
 import { attempt } from "../base/errors.js";
 import { asObject, field, stored } from "../base/fields.js";
 import { isRejectionByProxy, isStatus } from "./error-source.js";
-import type { Stated } from "./classifier.js";
+import type { CircuitRules } from "./classifier.js";
 import { findFacts } from "./facts.js";
+import type { Stated } from "./failure.js";
 import { header } from "./link.js";
 import { parseRetryAfter } from "./retry-after.js";
 
@@ -30,16 +31,7 @@ export interface ResultFailure extends Stated {
 /** A number is the status of a 4xx that counts as a success. Undefined is any other success. */
 export type Judgement = ResultFailure | "ignored" | number | undefined;
 
-/** What the judgement of a response needs to know about its circuit. */
-export interface ResponseRules {
-  /** The cluster wants the load, as for an adaptive circuit. */
-  readonly report: { readonly load: boolean };
-  readonly view: { readonly classes: { counts(errorClass: string): boolean } };
-}
-
-/**
- * The head of a result that is a response with a status from 400. No getter of the program runs.
- */
+/** The head of a returned response with a status from 400. No getter of the program runs. */
 export function failedHeadOf(result: object): Head | undefined {
   try {
     if (!("status" in result || "statusCode" in result)) return undefined;
@@ -61,7 +53,7 @@ export function hasFailureStatus({ status }: Pick<Head, "status">): boolean {
 }
 
 /** The judgement without a rule of the program. */
-export function judgeResponse({ status, headers }: Head, { report, view }: ResponseRules): Judgement {
+export function judgeResponse({ status, headers }: Head, { report, view }: CircuitRules): Judgement {
   if (hasFailureStatus({ status })) return failureOf({ status, headers });
   if (status < 400) return undefined;
   const isThrottled = status === 403 && report.load && findFacts({ headers }).retry_after_ms !== undefined;

@@ -31,9 +31,10 @@ export class UnseenWork {
   /** Examines the first result of each type that the client cannot follow. */
   check(result: object, circuit: wire.Name): void {
     try {
-      if (Array.isArray(result)) return;
+      // Most results are plain data, and reading a prototype is slow.
+      if (result.constructor === Object || Array.isArray(result)) return;
       const type = Object.getPrototypeOf(result) as object | null;
-      if (type === Object.prototype || type === null || this.known.has(type)) return;
+      if (type === null || this.known.has(type)) return;
       this.known.add(type);
       const kind = isLazy(result) ? "stream" : isQuery(result) && "query";
       if (kind) this.warn(kind, result, circuit);

@@ -140,7 +140,7 @@ export class Cluster {
     this.context.maxShare = pace?.max_share ?? 1;
     if (streamed || !this.context.settings.stream) {
       const spread = pace?.spread_ms ?? 0;
-      this.context.pace = pace?.report_ms ?? 0;
+      this.context.reportInterval = Math.max(this.context.settings.reportInterval, pace?.report_ms ?? 0);
       this.context.extraWait = spread >= BUSY_NODE_SPREAD ? 2 * spread : 0;
     }
     for (const view of views ?? []) {

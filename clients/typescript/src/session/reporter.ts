@@ -5,7 +5,7 @@ import { KINDS, streamBalance, type Taken } from "../admission/recorder/outcomes
 import type { Urgency } from "../admission/recorder/report-buffer.js";
 import { asClusterError, messageOf } from "../base/errors.js";
 import { awaited, between, now as clock, Signal } from "../base/time.js";
-import type * as wire from "../base/wire.js";
+import * as wire from "../base/wire.js";
 import type { Connection } from "../transport/connection.js";
 import type { Cluster } from "./cluster.js";
 import { type Context, randomId } from "./context.js";
@@ -23,8 +23,8 @@ export class Reporter {
   private sequence = 1;
   /** The gates that wait for a report, each with whether that report is a regular one. */
   private due = new Map<Gate, boolean>();
-  /** The gates that the client has forgotten, until their outcomes are taken. */
-  private readonly leaving = new Set<Gate>();
+  /** The gates with calls or outcomes, also forgotten ones. An idle circuit costs no work. */
+  private readonly active = new Set<Gate>();
   private canWait = true;
   private regularAt: number;
   private earlyAt = 0;
@@ -42,7 +42,7 @@ export class Reporter {
   }
 
   get hasWork(): boolean {
-    return this.sending.length > 0 || this.allGates().some(({ recorder }) => !recorder.buffer.isEmpty);
+    return this.sending.length > 0 || this.active.values().some(({ recorder }) => !recorder.buffer.isEmpty);
   }
 
   flushEarly(gate: Gate, { canWait = false, regular = false }: Urgency = {}): void {
@@ -51,12 +51,11 @@ export class Reporter {
     this.canWait &&= canWait;
   }
 
-  /** Takes over the last outcomes of a gate that the client forgets. */
-  adopt(gate: Gate): void {
-    if (!gate.recorder.buffer.isIdle) this.leaving.add(gate);
-  }
-
-  reportWithin(limit: number): void {
+  /** Includes the gate in the regular reports, and makes the next one as early as its view says. */
+  activate(gate: Gate): void {
+    const limit = wire.limit(gate.state.report.every_ms);
+    gate.recorder.isActive = true;
+    this.active.add(gate);
     if (clock() + limit >= this.regularAt) return;
     this.regularAt = clock() + Math.random() * limit;
     this.work.notify();
@@ -81,17 +80,12 @@ export class Reporter {
     return this.flushed >= wanted && dropped === this.context.dropped;
   }
 
-  /** Lets a `flush` look at the nodes again. */
-  onUnreachable(): void {
-    this.progress.notify();
-  }
-
   /** Drops all outcomes that wait, and logs their number. */
   giveUp(cause: string): void {
     const { context } = this;
     let count = countOf(this.sending);
     this.sending = [];
-    for (const { name, recorder } of this.allGates()) {
+    for (const { name, recorder } of this.active) {
       while (!recorder.buffer.isEmpty) count += countOf(recorder.take(name, true).map(({ item }) => item));
     }
     if (count === 0) return;
@@ -99,7 +93,8 @@ export class Reporter {
     context.log.write("warn", `${count} outcomes are dropped: ${cause}`);
   }
 
-  stop(): void {
+  /** Lets the task and each `flush` notice that the nodes are unreachable, or the client closed. */
+  wake(): void {
     this.work.notify();
     this.progress.notify();
   }
@@ -136,11 +131,19 @@ export class Reporter {
     if (this.canWait && !flushing && now < this.context.reconnectAt) return this.context.reconnectAt - now;
     if (flushing || now >= this.regularAt) {
       let interval = this.context.reportInterval;
-      for (const gate of this.leaving) if (gate.recorder.buffer.isIdle) this.leaving.delete(gate);
-      for (const gate of this.allGates()) {
-        if (this.due.has(gate) || !gate.recorder.buffer.isIdle || gate.state.unanswered.hasCalls)
+      for (const gate of this.active) {
+        const { recorder, state } = gate;
+        if (
+          this.due.has(gate) ||
+          !recorder.buffer.isIdle ||
+          (state.unanswered.hasCalls && !gate.isForgotten)
+        ) {
           this.due.set(gate, true);
-        interval = Math.min(interval, gate.state.report.every);
+        } else if (recorder.running === 0) {
+          recorder.isActive = false;
+          this.active.delete(gate);
+        }
+        interval = Math.min(interval, wire.limit(state.report.every_ms));
       }
       this.regularAt = now + interval * between(0.75, 1);
       return 0;
@@ -188,10 +191,6 @@ export class Reporter {
     while (clock() < context.reconnectAt && this.canWait && this.flushes === this.flushed && !context.alone) {
       await this.work.wait(context.reconnectAt - clock());
     }
-  }
-
-  private allGates(): Gate[] {
-    return [...this.cluster.gates.values(), ...this.leaving];
   }
 
   private beginSession(): void {

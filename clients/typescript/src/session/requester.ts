@@ -35,7 +35,7 @@ export class Requester {
     this.work.notify();
   }
 
-  stop(): void {
+  wake(): void {
     this.work.notify();
   }
 

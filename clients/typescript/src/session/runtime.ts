@@ -43,14 +43,14 @@ export class Runtime {
   private closing: Promise<boolean> | undefined;
   private readonly tasks: Tasks = {
     report: (gate, urgency) => this.reporter.flushEarly(gate, urgency),
-    reportWithin: (limit) => this.reporter.reportWithin(limit),
+    reportRegularly: (gate) => this.reporter.activate(gate),
     register: (gate) => this.requester.register(gate),
     acquire: (gate) => this.requester.acquire(gate),
     announce: (...change) => this.announce(...change),
   };
 
   constructor(settings: Settings, alone: boolean) {
-    this.context = new Context(settings, alone);
+    this.context = new Context(settings, alone || settings.endpoints.length === 0);
     this.cluster = new Cluster(this.context, this.gates);
     this.reporter = new Reporter(this.cluster);
     this.requester = new Requester(this.cluster);
@@ -67,23 +67,19 @@ export class Runtime {
     for (const feed of this.feeds) feed.resume(since, now);
   }
 
-  /** The gate of a circuit. From its first use on, the circuit is watched. */
-  gate(declaration: Declaration): Gate {
-    const key = wire.keyOf(declaration.name);
-    let gate = this.gates.get(key);
-    if (!gate) {
-      if (this.gates.size >= Math.max(this.maxGates, this.kept + this.maxGates / 2))
-        detached(() => this.forgetIdle());
-      gate = new Gate(this.context, this.tasks, declaration);
-      gate.usedAt = ++this.added;
-      this.gates.set(key, gate);
-      this.warnOfIgnored(gate.registration.policy);
-      if (!this.context.alone) detached(this.watch.bind(this, gate));
-    }
+  /** Creates the gate of a circuit that has none. From now on, the circuit is watched. */
+  addGate(declaration: Declaration): Gate {
+    if (this.gates.size >= Math.max(this.maxGates, this.kept + this.maxGates / 2))
+      detached(() => this.forgetIdle());
+    const gate = new Gate(this.context, this.tasks, declaration);
+    gate.usedAt = ++this.added;
+    this.gates.set(wire.keyOf(declaration.name), gate);
+    this.warnOfIgnored(gate.registration.policy);
+    if (!this.context.alone) detached(() => this.watch(gate));
     return gate;
   }
 
-  /** The gate of a circuit that is in use. Unlike `gate`, this causes no request. */
+  /** The gate of a circuit that is in use. */
   findGate(declaration: Declaration): Gate | undefined {
     return this.gates.get(wire.keyOf(declaration.name));
   }
@@ -120,7 +116,6 @@ export class Runtime {
       this.gates.delete(key);
       gate.isForgotten = true;
       gate.permits.returnUnused();
-      if (!this.context.alone) this.reporter.adopt(gate);
     }
     // If most gates must stay, not each new name may cause a search.
     this.kept = this.gates.size;
@@ -142,7 +137,7 @@ export class Runtime {
     }
     this.context.clock.stalls.start((since, now) => this.resume(since, now));
     this.context.nodes.onUnreachable = () => {
-      this.reporter.onUnreachable();
+      this.reporter.wake();
       for (const gate of this.gates.values()) gate.state.changes.notify();
     };
     if (running.size === 0) process.on("beforeExit", reportBeforeExit).on("exit", giveUpAtExit);
@@ -214,7 +209,8 @@ export class Runtime {
     running.delete(this);
     if (running.size === 0) process.off("beforeExit", reportBeforeExit).off("exit", giveUpAtExit);
     for (const part of [...this.subscriptions, ...this.context.connections]) part.close();
-    for (const task of [this.reporter, this.requester, ...this.feeds]) task.stop();
+    for (const feed of this.feeds) feed.stop();
+    for (const task of [this.reporter, this.requester]) task.wake();
   }
 }
 

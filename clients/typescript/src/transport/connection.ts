@@ -237,7 +237,11 @@ async function readAll(response: HttpResponse): Promise<string> {
 }
 
 function decode(text: string): object {
-  const value: unknown = JSON.parse(text, (_, field: unknown) => field ?? undefined);
+  // `null` means that a field is not set. A reviver makes parsing several times slower.
+  const reviver = text.includes("null")
+    ? (_: string, field: unknown): unknown => field ?? undefined
+    : undefined;
+  const value: unknown = JSON.parse(text, reviver);
   if (typeof value !== "object" || value === null) throw new Error("the response is not a JSON object");
   return value;
 }

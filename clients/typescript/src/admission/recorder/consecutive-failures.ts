@@ -30,7 +30,7 @@ export function countConsecutiveFailure(
   if (breaker?.state === "closed") breaker.enter("open", failure.reason, now + view.offline.open);
   if (breaker ?? state.hold) return false;
   // Failures that come this fast are no coincidence, so all of them count as sampled.
-  if (now - run.began <= limit * state.report.burst) item.sampled.add("failures", run.unsampled);
+  if (now - run.began <= limit * (state.report.burst_ms ?? 0)) item.sampled.add("failures", run.unsampled);
   if (settings.onUnreachable === "allow") {
     // A program that allows all calls without the cluster gets no hold.
     runs.clear();

@@ -61,6 +61,11 @@ export class FactCounts {
   }
 }
 
+/** Failures with cached findings share their facts, so in an outage most have the last key. */
+let last = { facts: {}, errorClass: "", key: "" };
+
 function keyOf({ errorClass, facts = {} }: Failure): string {
-  return `${keyOfFacts(facts)} ${errorClass}`;
+  if (facts !== last.facts || errorClass !== last.errorClass)
+    last = { facts, errorClass, key: `${keyOfFacts(facts)} ${errorClass}` };
+  return last.key;
 }

@@ -7,7 +7,6 @@
 import type * as wire from "../../base/wire.js";
 import type { Failure } from "../../outcome/failure.js";
 import type { FactCounts } from "./fact-counts.js";
-import type { Reporting } from "../view.js";
 
 export const KINDS = ["failures", "successes", "slow", "ignored", "rejected"] as const;
 export type Kind = (typeof KINDS)[number];
@@ -66,8 +65,13 @@ export class Tally {
   }
 
   counts(): wire.Counts {
+    const { failures, successes, slow, ignored, rejected } = this;
     return withoutZeros({
-      ...Object.fromEntries(KINDS.map((kind) => [kind, this[kind]])),
+      failures,
+      successes,
+      slow,
+      ignored,
+      rejected,
       leading_successes: this.leadingSuccesses,
       leading_failures: this.leadingFailures,
       longest_failures: this.longestFailures,
@@ -76,7 +80,7 @@ export class Tally {
   }
 
   /** Returns the fields of an item. `sample` has the calls for the field of that name. */
-  encode(sample: Tally | undefined, withOrder: boolean): wire.Tally {
+  encode(sample: Tally | undefined, withOrder = false): wire.Tally {
     const tally: wire.Tally = { summary: this.counts() };
     // The order describes the period if the item has one, and else the item's own calls.
     const { calls, failures, slow, order } = sample ?? this;
@@ -161,13 +165,8 @@ export class Item {
     streams[counter] = (streams[counter] ?? 0) + count;
   }
 
-  /** Saves the memory of a large error text. */
-  shorten(): void {
-    if (this.failure?.isLarge) this.failure.prepare();
-  }
-
   /** The item as a report has it. `period` has the calls for the field `sample`. */
-  encode(name: wire.Name, report: Reporting, period: Item | undefined): wire.Item {
+  encode(name: wire.Name, report: wire.Reporting, period: Item | undefined): wire.Item {
     const item: wire.Item = { name, ...this.summary.encode(period?.summary, report.order) };
     if (this.hasSlow || period?.hasSlow) item.results = this.results.encode(period?.results, report.order);
     if (this.generation !== 0 && (report.share !== undefined || this.sampled.calls !== this.results.calls)) {
@@ -199,5 +198,7 @@ export function streamBalance(streams: wire.Counts = {}): number {
 }
 
 export function withoutZeros(counts: wire.Counts): wire.Counts {
-  return Object.fromEntries(Object.entries(counts).filter(([, count]) => count > 0));
+  const kept: wire.Counts = {};
+  for (const name in counts) if (counts[name]) kept[name] = counts[name];
+  return kept;
 }

@@ -30,7 +30,9 @@ const STALL_PART = 0.5;
 /** A program that only returns queries must not stay half-open, so this probe in a row succeeds. */
 const MAX_UNRUN_PROBES = 3;
 
-/** A probe's stream succeeds when it has flowed for twice the longest break, within these bounds. */
+/**
+ * A probe's stream succeeds when it has flowed for twice the longest break, within these bounds.
+ */
 const MIN_FLOW = 3000;
 const MAX_FLOW = 30_000;
 
@@ -45,6 +47,8 @@ export class Recorder {
   successes = 0;
   /** The admitted calls that have not ended. */
   running = 0;
+  /** Whether the periodic reports include this circuit. The reporter resets it. */
+  isActive = false;
   /** The probes in a row that have returned a query which has not run. */
   private unrunProbes = 0;
   /** While streams break: the longest time from the admission of one to its failure. */
@@ -57,6 +61,7 @@ export class Recorder {
     private readonly state: CircuitState,
     /** Asks the client's background task to send this circuit's outcomes now. */
     private readonly flushEarly: (urgency?: Urgency) => void,
+    private readonly reportRegularly: () => void,
   ) {
     this.buffer = new ReportBuffer(context, state, flushEarly);
     this.slowCalls = new SlowCalls(context.clock, (ticket, now) => this.countSlow(ticket, now));
@@ -70,7 +75,8 @@ export class Recorder {
     ticket.stalledBefore = clock.stalls.total;
     ticket.successesBefore = this.successes;
     ticket.isProbeTraffic = !!shedding?.isDown;
-    this.state.unanswered.begin(ticket);
+    this.state.unanswered.begin();
+    this.activate();
     this.running++;
     clock.stalls.beginCall();
     if (this.state.report.load) this.load.begin(ticket);
@@ -94,6 +100,7 @@ export class Recorder {
 
   countRejection(): void {
     this.buffer.old.summary.rejected++;
+    this.activate();
     // A closed client sends no more reports, so it counts the outcome as lost.
     if (this.context.closed) this.context.drop(1, CLOSED);
   }
@@ -105,7 +112,7 @@ export class Recorder {
     const isFirst = !ticket.items;
     const items = (ticket.items ??= { firstAt: now, lastAt: now, isCounted: false });
     if (isFirst) {
-      this.state.unanswered.onAnswer(ticket);
+      this.state.unanswered.onAnswer();
       this.load.end(ticket, "success", now);
       this.slowCalls.remove(ticket, now);
     }
@@ -129,14 +136,17 @@ export class Recorder {
     const { state, context } = this;
     const now = (ticket.endedAt = context.clock.now());
     const failure = typeof outcome === "string" ? undefined : outcome;
+    if (!ticket.items) {
+      if (outcome === "ignored") state.unanswered.onIgnored(ticket, now);
+      else state.unanswered.onAnswer();
+    }
+    // A permit that is given back has never run.
     if (ticket.running) {
       context.clock.stalls.endCall();
       this.running--;
-    }
+    } else this.activate();
     ticket.running = false;
     if (outcome === "success") this.successes++;
-    if (outcome === "ignored") state.unanswered.onIgnored(ticket, now);
-    else if (!ticket.items) state.unanswered.onAnswer(ticket);
     this.load.end(ticket, outcome, now);
     if (context.closed) context.drop(1, CLOSED);
     this.buffer.expireOld(now);
@@ -167,18 +177,18 @@ export class Recorder {
   /** Removes the outcomes for a report. */
   take(name: wire.Name, regular: boolean): Taken[] {
     const { state, buffer } = this;
-    buffer.expireOld(this.context.clock.now());
+    const now = this.context.clock.now();
+    buffer.expireOld(now);
     // The answer to this report ends the hold, and the wait for the ended probes.
     if (state.hold) state.hold.sent = true;
     state.probes.onSent();
-    if (state.lastFailure?.isLarge) state.lastFailure.prepare();
     const taken = buffer.take(name, regular);
     if (state.report.load) {
       const share = Math.min(state.report.share ?? 0, this.context.maxShare);
-      const load = this.load.state(share, this.context.clock.now());
+      const load = this.load.state(share, now);
       for (const { item } of taken) item.load = load;
     }
-    if (regular) taken.push(...state.unanswered.take(name, this.context.clock.now()));
+    if (regular) taken.push(...state.unanswered.take(name, now));
     return taken;
   }
 
@@ -188,11 +198,15 @@ export class Recorder {
     this.rateAlarm.clear();
   }
 
+  private activate(): void {
+    if (!this.isActive && !this.context.alone) this.reportRegularly();
+  }
+
   /** Streams are judged by their first item while they work, and by their end while they break. */
   private get countsFirstItems(): boolean {
     const { view, report } = this.state;
     if (this.longestBreak !== undefined) return false;
-    return this.context.standalone ? !view.offline.rate : !view.missing && report.firstItems;
+    return this.context.standalone ? !view.offline.rate : !view.missing && !!report.first_items;
   }
 
   /** Whether the policy ignores the failure's class, or lost time excuses its timeout. */
@@ -222,11 +236,9 @@ export class Recorder {
     if (failure) {
       state.lastFailure = failure;
       state.lastFailedAt = now;
-      // With a cluster, the next report lets go of a large text.
-      if (context.alone && failure.isLarge) failure.prepare();
     }
     // An item states only the time to retry of its last failure, so nothing may follow this one.
-    if (failure?.retryAfter && report.retryAfter) {
+    if (failure?.retryAfter && report.retry_after) {
       item.complete = true;
       this.flushEarly();
     }
@@ -243,7 +255,7 @@ export class Recorder {
     else if (sampled && report.share !== undefined) this.flushEarly({ canWait: true });
     if (failure) {
       // The cluster must learn at once when the failures end. Otherwise sampling tells it.
-      this.reportNextSuccess ||= report.failures && report.share === undefined;
+      this.reportNextSuccess ||= !!report.failures && report.share === undefined;
       if (isExempt) return item;
       if (countConsecutiveFailure(context, state, item, failure, sampled, now)) this.flushEarly();
     } else {
@@ -261,6 +273,6 @@ export class Recorder {
     this.buffer.expireOld(now);
     this.buffer.record(ticket, "slow", now);
     ticket.wasSlow = true;
-    if (this.state.report.slowCalls) this.flushEarly();
+    if (this.state.report.slow_calls) this.flushEarly();
   }
 }

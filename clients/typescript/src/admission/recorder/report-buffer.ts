@@ -5,7 +5,7 @@
  * docs/internals/protocol.md.
  */
 
-import type * as wire from "../../base/wire.js";
+import * as wire from "../../base/wire.js";
 import type { Failure } from "../../outcome/failure.js";
 import type { GateContext } from "../context.js";
 import type { CircuitState } from "../state.js";
@@ -18,6 +18,7 @@ const MAX_ITEMS = 128;
 const MAX_FACTS = 200_000;
 /** At this many calls, `old` begins anew. A node accepts counts up to twice as high. */
 const FULL = 500_000_000;
+const EMPTY = new Item(0);
 
 /** Describes a report that the recorder wants sent now. */
 export interface Urgency {
@@ -65,9 +66,8 @@ export class ReportBuffer {
     const all = [...this.full, this.totals, ...this.items];
     const count = ({ summary, streams }: Item, kind: Kind): number =>
       summary[kind] + (kind === "successes" ? streamBalance(streams) : 0);
-    return withoutZeros(
-      Object.fromEntries(KINDS.map((kind) => [kind, all.reduce((sum, item) => sum + count(item, kind), 0)])),
-    );
+    const total = (kind: Kind): number => all.reduce((sum, item) => sum + count(item, kind), 0);
+    return withoutZeros(Object.fromEntries(KINDS.map((kind) => [kind, total(kind)])));
   }
 
   /** Adds an outcome to the item to which it belongs, and returns that item. */
@@ -91,17 +91,15 @@ export class ReportBuffer {
       const duration = report.load && !ticket.items ? now - ticket.began : undefined;
       (item.facts ??= new FactCounts()).add(failure, duration, () => this.hasCapacityForFacts());
     }
-    // The item is never sent, and would keep the error's text in memory for ever.
-    if (context.alone) item.failure = undefined;
     if (permit) {
       this.flushEarly();
-    } else if (report.needsPeriod && generation && generation === view.generation) {
+    } else if ((report.rates || report.every_calls) && generation && generation === view.generation) {
       const { period } = this;
       // For a rate, a client error is a good call.
       if (failure && this.state.isExemptClientError(failure)) period.add("successes", undefined, wasSlow);
       else period.add(kind, failure, wasSlow);
       period.began = Math.min(period.began, now);
-      if (period.summary.calls >= report.everyCalls) this.flushEarly({ regular: true });
+      if (period.summary.calls >= wire.limit(report.every_calls)) this.flushEarly({ regular: true });
     }
     return item;
   }
@@ -123,7 +121,6 @@ export class ReportBuffer {
       if ((hasRule && hasCapacity) || items.length >= MAX_ITEMS / 2) return last;
     }
     if (items.length >= MAX_ITEMS) return this.old;
-    last?.shorten();
     const item = new Item(generation, now, permit);
     items.push(item);
     return item;
@@ -132,7 +129,8 @@ export class ReportBuffer {
   /** Returns the time before which outcomes are too old to change the circuit's state. */
   oldBefore(now: number): number {
     const { view, report, recoveredAt } = this.state;
-    const age = Math.max(view.offline.window, 2 * Math.min(this.context.reportInterval, report.every));
+    const interval = Math.min(this.context.reportInterval, wire.limit(report.every_ms));
+    const age = Math.max(view.offline.window, 2 * interval);
     return Math.max(recoveredAt, this.context.clock.stalls.resumedAt, now - age);
   }
 
@@ -157,13 +155,14 @@ export class ReportBuffer {
       for (const [status, count] of item.clientErrors ?? []) old.countClientErrors(status, count);
       for (const [counter, count] of Object.entries(item.streams ?? {})) old.countStreams(counter, count);
       old.hasSlow ||= item.hasSlow;
-      item.shorten();
       old.failure = item.failure ?? old.failure;
     }
     this.items = this.items.filter((item) => !isOld(item));
   }
 
-  /** Removes the items. In a regular report, the last of the current generation carries the period. */
+  /**
+   * Removes the items. In a regular report, the last of the current generation carries the period.
+   */
   take(name: wire.Name, regular: boolean): Taken[] {
     const { report } = this.state;
     const { generation } = this.state.view;
@@ -185,7 +184,7 @@ export class ReportBuffer {
     }
     return items.map((item) => {
       // The other items get an empty `sample`, so that no call counts twice for the rate.
-      const empty = report.rates && item.generation ? new Item(0) : undefined;
+      const empty = report.rates && item.generation ? EMPTY : undefined;
       return { began: item.began, item: item.encode(name, report, item === withSample ? period : empty) };
     });
   }

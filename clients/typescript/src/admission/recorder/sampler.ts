@@ -5,11 +5,12 @@
  * docs/internals/protocol.md.
  */
 
+import type { Reporting } from "../../base/wire.js";
 import type { Ticket } from "../ticket.js";
-import type { Reporting } from "../view.js";
 
 /** `maxShare` is the node's limit for all circuits of this client. Probes are always sampled. */
 export function isSampled(report: Reporting, maxShare: number, ticket: Ticket, failed: boolean): boolean {
   if (report.share === undefined || ticket.permit !== "") return true;
-  return Math.random() < Math.min(report.share, maxShare) * (failed ? report.failureFactor : 1);
+  const factor = failed ? Math.max(report.failure_factor ?? 1, 1) : 1;
+  return Math.random() < Math.min(report.share, maxShare) * factor;
 }
