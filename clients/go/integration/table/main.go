@@ -17,7 +17,7 @@ import (
 	"github.com/sony/gobreaker/v2"
 )
 
-const batch = 10_000
+const batch, timeout = 10_000, 10 * time.Second
 
 func main() {
 	var kind string
@@ -39,9 +39,13 @@ func main() {
 		attempts, result = 1, errors.New("connection to db-7.internal:5432 was refused")
 	}
 	settings := brama.Settings{Policy: brama.Policy{MaxAttempts: attempts, Expiry: time.Hour}}
-	if kind == "adaptive" {
-		settings = brama.Settings{Policy: brama.Policy{Adaptive: brama.On}, Timeout: 10 * time.Second}
+	if kind == "adaptive" || kind == "timeout" {
+		settings.Policy = brama.Policy{Adaptive: brama.On}
 	}
+	if kind == "timeout" {
+		settings.Timeout = timeout
+	}
+	work := func(context.Context) (int, error) { return 1, result }
 	trips := func(counts gobreaker.Counts) bool { return int(counts.ConsecutiveFailures) >= attempts }
 	var ours, theirs []func() error
 	for number := range count {
@@ -50,13 +54,21 @@ func main() {
 		must(circuit.Register(background))
 		peer := gobreaker.NewCircuitBreaker[int](gobreaker.Settings{ReadyToTrip: trips, Timeout: time.Hour})
 		ours = append(ours, func() error {
-			_, err := brama.Execute(background, circuit, func(context.Context) (int, error) { return 1, result })
+			_, err := brama.Execute(background, circuit, work)
 			return err
 		})
 		theirs = append(theirs, func() error {
 			_, err := peer.Execute(func() (int, error) { return 1, result })
 			return err
 		})
+		if kind == "timeout" {
+			theirs[number] = func() error {
+				ctx, cancel := context.WithTimeout(background, timeout)
+				defer cancel()
+				_, err := peer.Execute(func() (int, error) { return work(ctx) })
+				return err
+			}
+		}
 		ours[number]()
 		theirs[number]()
 	}
