@@ -135,7 +135,7 @@ func (d *download) endIfIdle() {
 func (d *download) takeIf(ends bool) (call Call) {
 	if circuit := d.call.circuit; ends && circuit != nil {
 		if !d.call.ticket.HasItem() {
-			circuit.gate.Await(&d.call.ticket)
+			circuit.gate.Await(&d.call.ticket, base.Now())
 		}
 		call, d.call.circuit = d.call, nil
 		d.idle.Stop()

@@ -181,27 +181,3 @@ func TestAGuardedCallAllocatesNothing(t *testing.T) {
 		}
 	}
 }
-
-func BenchmarkExecute(b *testing.B) {
-	work := func(context.Context) (int, error) { return 1, nil }
-	for _, c := range []struct {
-		title  string
-		policy Policy
-	}{{"default", Policy{}}, {"slow calls", Policy{SlowCallDuration: time.Minute}}} {
-		circuit := connected(b, Settings{Policy: c.policy})
-		b.Run(c.title, func(b *testing.B) {
-			for range b.N {
-				Execute(background, circuit, work)
-			}
-		})
-	}
-}
-
-// BenchmarkFailure is for the profiler. integration/compare has the figures beside gobreaker.
-func BenchmarkFailure(b *testing.B) {
-	circuit := connected(b, Settings{Policy: Policy{MaxAttempts: 1 << 30}})
-	b.ResetTimer()
-	for range b.N {
-		circuit.Do(background, fail)
-	}
-}

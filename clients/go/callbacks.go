@@ -76,8 +76,6 @@ func (c *Circuit) afterCall(ctx context.Context, counted outcome.Kind, admittedA
 	client := c.client
 	if !client.config.Standalone && client.runtime.IsAlone() {
 		client.runtime.DropAfterClose(c.gate)
-	} else if c.gate.IsForgotten() {
-		client.runtime.ReportForgotten(c.gate)
 	}
 	if client.config.OnCall != nil || client.config.Observer != nil {
 		c.onCall(ctx, counted, admittedAt, rejection)

@@ -274,6 +274,7 @@ func goroutines() map[string]bool {
 func TestMoreThanABillionOutcomesAreReported(t *testing.T) {
 	circuit := connected(t, Settings{})
 	private[atomic.Uint64](circuit.gate, "rejections").Add(2_500_000_000)
+	circuit.State() // Like a real rejection, this includes the circuit in the next report.
 	equal(t, status(t, circuit).Totals, Totals{Rejected: 2_500_000_000})
 }
 

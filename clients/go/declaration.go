@@ -18,6 +18,7 @@ type sharedCircuit struct {
 	gate      *admission.Gate
 	results   outcome.CheckedTypes
 	redirects redirects
+	timeouts  timeouts
 	// The latest body that nobody has read or closed yet, or nil.
 	unread atomic.Pointer[download]
 	// The value of Client.added at the last use.
@@ -71,6 +72,7 @@ func (c *Client) addCircuit(circuit base.Name, declared declaration, onChange li
 		c.forgetIdle()
 	}
 	added := &sharedCircuit{client: c, name: circuit, declared: declared, listeners: withListener(nil, onChange)}
+	added.timeouts.alarm.Ring = added.timeouts.expire
 	added.usedAt.Store(c.added.Add(1))
 	added.gate = c.runtime.AddGate(circuit, declared.registration, added.announce)
 	c.mu.Lock()

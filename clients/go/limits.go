@@ -3,6 +3,7 @@ package brama
 import (
 	"context"
 	"io"
+	"slices"
 	"sync"
 	"time"
 
@@ -22,43 +23,79 @@ func (l limits) first() time.Duration {
 	return l.wait
 }
 
-// A callLimit counts a call at its timeout, even if the call ignores its context. Its timer runs
+// timeouts are the limits whose time is running, for all calls of a circuit. They share one alarm,
+// because a timer for each call would cost more than the rest of the call.
+type timeouts struct {
+	alarm   base.Alarm
+	mu      sync.Mutex
+	running []*callLimit
+}
+
+// remove needs the lock.
+func (s *timeouts) remove(l *callLimit) {
+	last := len(s.running) - 1
+	s.running[last].index = l.index
+	s.running[l.index], s.running[last] = s.running[last], nil
+	s.running = s.running[:last]
+}
+
+// expire counts the calls whose limits have passed, and returns when the next one will.
+func (s *timeouts) expire(now base.Instant) base.Instant {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	next := base.Never
+	for _, l := range slices.Backward(s.running) {
+		if now < l.expireAt {
+			next = min(next, l.expireAt)
+			continue
+		}
+		if s.remove(l); !outcome.IsCancelled(l.ctx) {
+			l.count(&l.ticket, l.timedOut())
+		}
+		if l.isWait {
+			go l.abort(ErrStreamTimeout) // Closing a body can block.
+		}
+	}
+	return next
+}
+
+// A callLimit counts a call at its timeout, even if the call ignores its context. Its time runs
 // only while the caller waits for the dependency. The methods for items accept a nil limit.
 type callLimit struct {
 	limits
 	circuit *Circuit
 	ctx     context.Context
-	// cancel and abort end the contexts of the two limits. Either can be nil.
-	cancel context.CancelFunc
-	abort  context.CancelCauseFunc
-	// The call has a body, which still needs the context and the timer after the call has ended.
+	// timed is the context of the whole limit. abort ends that of the wait limit, and can be nil.
+	timed timeoutContext
+	abort context.CancelCauseFunc
+	// The call has a body, which still needs the context and the limit after the call has ended.
 	hasBody bool
 
-	mu    sync.Mutex
-	timer *time.Timer
-	// The timer has a copy of the ticket, because a Call can move.
-	ticket admission.Ticket
-	// expireAt is Never while the timer is stopped. isWait says which limit it enforces.
-	expireAt          base.Instant
+	// The other fields need the lock of the circuit's timeouts. isWait says which limit is running.
 	isWait, isCounted bool
 	counted           outcome.Kind
+	// expireAt is Never while the time is stopped. index is the place in timeouts.running.
+	expireAt base.Instant
+	index    int
+	// A copy, because a Call can move.
+	ticket admission.Ticket
 }
 
 func (c *Call) startLimit(within limits) {
-	l := &callLimit{limits: within, circuit: c.circuit, expireAt: base.Never}
-	now := base.Now() // Read first, so that the limit has passed when its context ends.
+	l, now := &callLimit{limits: within, circuit: c.circuit, expireAt: base.Never}, c.ticket.AdmittedAt
 	if within.whole > 0 {
-		c.ctx, l.cancel = context.WithTimeout(c.ctx, within.whole)
+		l.timed.ctx, l.timed.deadline = c.ctx, now.Add(within.whole)
+		c.ctx = &l.timed
 	}
 	if within.wait > 0 {
 		c.ctx, l.abort = context.WithCancelCause(c.ctx)
 	}
 	c.limit, l.ctx = l, c.ctx
-	l.start(&c.ticket, now, within.first(), within.first() == within.wait)
+	l.start(&c.ticket, now.Add(within.first()), within.first() == within.wait)
 }
 
 // limitBody adds the wait limit to a call that began without it, because nothing showed that it
-// would return a body. Its request lacks a context for that limit, so the timer closes the body.
+// would return a body. Its request lacks a context for that limit, so the limit closes the body.
 func (c *Call) limitBody(body io.Closer, wait time.Duration) {
 	if c.limit == nil {
 		c.limit = &callLimit{circuit: c.circuit, ctx: c.ctx, hasBody: true, expireAt: base.Never}
@@ -71,31 +108,38 @@ func (c *Call) limitBody(body io.Closer, wait time.Duration) {
 }
 
 // start does nothing once a limit has passed.
-func (l *callLimit) start(t *admission.Ticket, now base.Instant, length time.Duration, isWait bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.expireAt != base.Never {
-		return
-	}
-	if l.ticket, l.expireAt, l.isWait = *t, now.Add(length), isWait; l.timer == nil {
-		l.timer = time.AfterFunc(length, l.expire)
-	} else {
-		l.timer.Reset(length)
+func (l *callLimit) start(t *admission.Ticket, expireAt base.Instant, isWait bool) {
+	s := &l.circuit.shared.timeouts
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if l.expireAt == base.Never && expireAt != base.Never {
+		l.ticket, l.expireAt, l.isWait, l.index = *t, expireAt, isWait, len(s.running)
+		s.running = append(s.running, l)
+		s.alarm.RingBy(expireAt)
 	}
 }
 
-// stop stops the timer and returns true, unless its limit has passed.
+// stop stops the time and returns true, unless the limit has passed.
 func (l *callLimit) stop() bool {
 	if l == nil {
 		return true
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.expireAt != base.Never && base.Now() < l.expireAt {
-		l.expireAt = base.Never
-		l.timer.Stop()
+	l.circuit.shared.timeouts.mu.Lock()
+	defer l.circuit.shared.timeouts.mu.Unlock()
+	return l.isInTime(true)
+}
+
+// isInTime reports whether the limit has not passed, and can then stop its time. It needs the lock.
+func (l *callLimit) isInTime(stops bool) bool {
+	if l.expireAt == base.Never {
+		return true
 	}
-	return l.expireAt == base.Never
+	isInTime := base.Now() < l.expireAt
+	if isInTime && stops {
+		l.expireAt = base.Never
+		l.circuit.shared.timeouts.remove(l)
+	}
+	return isInTime
 }
 
 // explain replaces what a stream has returned if its wait limit has passed.
@@ -104,17 +148,6 @@ func (l *callLimit) explain(err error) error {
 		return ErrStreamTimeout
 	}
 	return err
-}
-
-func (l *callLimit) expire() {
-	l.mu.Lock()
-	hasPassed := base.Now() >= l.expireAt
-	if hasPassed && !outcome.IsCancelled(l.ctx) {
-		l.count(&l.ticket, l.timedOut())
-	}
-	if l.mu.Unlock(); hasPassed && l.isWait {
-		l.abort(ErrStreamTimeout)
-	}
 }
 
 func (l *callLimit) timedOut() outcome.Outcome {
@@ -134,23 +167,67 @@ func (l *callLimit) count(t *admission.Ticket, o outcome.Outcome) {
 // end returns as what the call has counted.
 func (l *callLimit) end(t *admission.Ticket, o outcome.Outcome) outcome.Kind {
 	if !l.hasBody {
-		defer l.release()
+		defer l.cancel()
 	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if base.Now() >= l.expireAt && !outcome.IsCancelled(l.ctx) {
+	l.circuit.shared.timeouts.mu.Lock()
+	defer l.circuit.shared.timeouts.mu.Unlock()
+	if !l.isInTime(!l.hasBody) && !outcome.IsCancelled(l.ctx) {
 		o = l.timedOut()
 	}
 	l.count(t, o)
 	return l.counted
 }
 
-// release ends the timer and the contexts.
+// release stops the time, and ends the contexts.
 func (l *callLimit) release() {
-	if l.stop(); l != nil && l.cancel != nil {
+	if l != nil {
+		l.stop()
 		l.cancel()
 	}
-	if l != nil && l.abort != nil {
+}
+
+func (l *callLimit) cancel() {
+	if l.timed.cancel(); l.abort != nil {
 		l.abort(nil)
+	}
+}
+
+// A timeoutContext behaves like the result of context.WithTimeout. It creates that context and its
+// timer only when they are needed, so work that never waits, such as a cache hit, costs neither.
+type timeoutContext struct {
+	deadline base.Instant
+
+	mu sync.Mutex
+	// ctx is the parent while stop is nil.
+	ctx         context.Context
+	stop        context.CancelFunc
+	isCancelled bool
+}
+
+func (c *timeoutContext) Deadline() (time.Time, bool) { return c.get(true).Deadline() }
+func (c *timeoutContext) Done() <-chan struct{}       { return c.get(true).Done() }
+func (c *timeoutContext) Err() error                  { return c.get(true).Err() }
+func (c *timeoutContext) Value(key any) any           { return c.get(false).Value(key) }
+
+func (c *timeoutContext) get(needsDeadline bool) context.Context {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if needsDeadline && c.stop == nil {
+		// The context must say that it was cancelled, even if its deadline has passed since.
+		if c.isCancelled {
+			c.ctx, c.stop = context.WithCancel(c.ctx)
+			c.stop()
+		}
+		c.ctx, c.stop = context.WithTimeout(c.ctx, c.deadline.Since(base.Now()))
+	}
+	return c.ctx
+}
+
+func (c *timeoutContext) cancel() {
+	c.mu.Lock()
+	stop := c.stop
+	c.isCancelled = true
+	if c.mu.Unlock(); stop != nil {
+		stop()
 	}
 }

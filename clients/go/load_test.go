@@ -71,16 +71,3 @@ func TestAnInnerCallPassesALaterLimitButNoOpening(t *testing.T) {
 	circuit.gate.OnView(&base.CircuitView{Admit: base.AdmitNone, State: base.StateOpen, Generation: 2}, true)
 	equal(t, circuit.Do(outer.Context(), succeed) != nil, true)
 }
-
-func BenchmarkLoad(b *testing.B) {
-	for name, counts := range map[string]bool{"without": false, "with": true} {
-		b.Run(name, func(b *testing.B) {
-			circuit := limited(b, nil, counts)
-			b.ResetTimer()
-			for range b.N {
-				circuit.Do(background, succeed)
-			}
-			b.StopTimer()
-		})
-	}
-}

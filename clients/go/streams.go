@@ -120,11 +120,12 @@ func (c *Call) markGoroutine() (unmark func()) {
 // await begins a wait for an item, of whose limit the time spent is used up. isLate says that the
 // context has ended while the reader was busy.
 func (c *Call) await(spent time.Duration) (isLate bool) {
+	now := base.Now()
 	if c.circuit != nil {
-		c.circuit.gate.Await(&c.ticket)
+		c.circuit.gate.Await(&c.ticket, now)
 	}
 	if l := c.limit; l != nil && l.wait > 0 {
-		l.start(&c.ticket, base.Now(), l.wait-spent, true)
+		l.start(&c.ticket, now.Add(l.wait-spent), true)
 	}
 	return c.ctx.Err() != nil
 }

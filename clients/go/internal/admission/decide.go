@@ -75,10 +75,11 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 	}
 	// The cached result of check 10: all calls are admitted.
 	if t.grant = g.fast.Load(); t.grant != nil {
-		g.unanswered.Admitted.Add(1)
+		number := g.unanswered.Admitted.Add(1)
+		g.activateWithoutLock()
 		// An adaptive circuit counts its running calls, also while it has no limit.
 		if g.load.isCounted() {
-			g.takeSlot(ctx, t, g.outerOf(ctx), timeout)
+			g.takeSlot(ctx, t, g.outerOf(ctx), timeout, g.nesting.marks(number))
 		}
 		return nil
 	}
@@ -92,14 +93,15 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 	// The cached result of check 5: all calls are rejected.
 	if now < base.Instant(g.fastRejectionUntil.Load()) {
 		g.rejections.Add(1)
+		g.activateWithoutLock()
 		return g.fastRejection.Load().(error)
 	}
 	call := newCaller(ctx, timeout, g.env.Settings.AcquireTimeout, outer, now)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	// The cached result of check 10 with slow calls, whose timers need the lock.
-	if g.quiet != nil {
-		g.start(ctx, t, g.quiet, outer, timeout)
+	if g.steady {
+		g.start(ctx, t, g.current, outer, timeout)
 		return nil
 	}
 	g.waiters.Add(1)

@@ -18,7 +18,6 @@ type Environment struct {
 	Cluster      Cluster
 	Reporter     Reporter
 	Requester    Requester
-	Timekeeper   Timekeeper
 	RejectionLog *RejectionLog
 	// Alone says that the client is standalone or closed. It is a field, and no method of Cluster,
 	// because the end of a call reads it up to four times and must be fast.
@@ -46,8 +45,8 @@ type Cluster interface {
 type Reporter interface {
 	// FlushEarly asks for a report of g before the next regular one.
 	FlushEarly(g *Gate, why Urgency)
-	// ReportRateAt asks for a regular report of g at that time.
-	ReportRateAt(g *Gate, at base.Instant)
+	// SetActive says whether regular reports include g. They skip it while it is idle.
+	SetActive(g *Gate, isActive bool)
 	// ReportWithin makes the next regular report due after at most limit.
 	ReportWithin(limit time.Duration, now base.Instant)
 	// IsOwn reports whether session is the current or the previous one of this client.
@@ -61,11 +60,6 @@ type Requester interface {
 	// AskForPermit begins a request whose end goes to Gate.OnPermitAnswer. It returns false if it
 	// has begun none.
 	AskForPermit(g *Gate) bool
-}
-
-// A Timekeeper calls g.CountSlowCalls at the time of the gate's last CheckAt.
-type Timekeeper interface {
-	CheckAt(g *Gate, at base.Instant)
 }
 
 // A NodeSearch looks for a node that can send views, while the gate has no stream.

@@ -35,9 +35,10 @@ type Gate struct {
 	rejections atomic.Uint64
 	// A copy of settledPause that can be read without the lock.
 	lastPause atomic.Pointer[base.Pause]
-	// How inner calls find their outer call without a context, and how many of them may fail.
-	goroutines markedGoroutines
-	terms      atomic.Pointer[sharingTerms]
+	// What inner calls need to find their outer call.
+	nesting nesting
+	// Regular reports include the gate. This changes only with the lock.
+	isActive atomic.Bool
 	// The goroutines that can be waiting for a change.
 	waiters atomic.Int32
 	// The client has given up the gate, which gets no more views.
@@ -63,7 +64,6 @@ type Gate struct {
 	share           float64
 	// steady says that all calls are admitted without a check, even if some have failed.
 	steady bool
-	streak streak
 
 	view view
 	// What the node has said about which outcomes to report, and when.
@@ -178,7 +178,7 @@ func NewGate(env *Environment, circuit base.Name, declared Registration, onChang
 	if !env.Alone.Load() {
 		g.offlineAt = base.Now().Add(env.Settings.UnreachableAfter)
 	}
-	g.terms.Store(&sharingTerms{gate: g})
+	g.timed.alarm.Ring = g.countSlowCalls
 	g.declaresAdaptive.Store(declared.IsAdaptive)
 	return g
 }
@@ -209,6 +209,7 @@ func (g *Gate) CurrentState() base.State {
 // refresh derives the offline breaker, the state and the fast paths from the other fields and the
 // time. It must follow each change of those fields.
 func (g *Gate) refresh(now base.Instant) {
+	g.activate()
 	g.refreshBreaker(now)
 	v, b := &g.view, g.breaker
 	state, reason := v.state, v.reason
@@ -263,10 +264,16 @@ func (g *Gate) refresh(now base.Instant) {
 	if g.lastPause.Load() != g.settledPause {
 		g.lastPause.Store(g.settledPause)
 	}
-	g.quiet, g.steady, g.streak.grant = nil, steady, nil
+	g.steady = steady
+	g.refreshQuiet(now)
+}
+
+// refreshQuiet is the part of refresh that decides whether successes take their fast path.
+func (g *Gate) refreshQuiet(now base.Instant) {
+	g.quiet = nil
 	// A counter is enough only if a success can change nothing. A success can end failures in a
 	// row, or be due for a report. It can also complete the minimum of calls for a failure rate.
-	if steady && len(g.runs) == 0 && !g.reportNextSuccess && (b == nil || v.offline.Rate == 0) && !g.isFailing(now) {
+	if g.steady && len(g.runs) == 0 && !g.reportNextSuccess && (g.breaker == nil || g.view.offline.Rate == 0) && !g.isFailing(now) {
 		g.quiet = g.current
 	}
 	g.refreshShare()

@@ -29,11 +29,10 @@ func (*fakeClient) MaxShare() float64                        { return 1 }
 func (*fakeClient) BusyNodeDelay() time.Duration             { return 0 }
 func (*fakeClient) ReportInterval() time.Duration            { return time.Second }
 func (*fakeClient) FlushEarly(*Gate, Urgency)                {}
-func (*fakeClient) ReportRateAt(*Gate, base.Instant)         {}
+func (*fakeClient) SetActive(*Gate, bool)                    {}
 func (*fakeClient) ReportWithin(time.Duration, base.Instant) {}
 func (*fakeClient) IsOwn(string) bool                        { return false }
 func (*fakeClient) Register(*Gate)                           {}
-func (*fakeClient) CheckAt(*Gate, base.Instant)              {}
 func (*fakeClient) IsStopped() bool                          { return false }
 
 func (*fakeClient) Spawn(work func(context.Context)) bool {
@@ -65,7 +64,7 @@ func newEnvironment(standalone bool, log io.Writer) *Environment {
 		Settings: &base.Settings{
 			Standalone: standalone, OnUnreachable: base.UnreachableLocal, AcquireTimeout: waitLimit, UnreachableAfter: time.Hour,
 		},
-		Stalls: &base.Stalls{}, Alone: alone, Cluster: client, Reporter: client, Requester: client, Timekeeper: client,
+		Stalls: &base.Stalls{}, Alone: alone, Cluster: client, Reporter: client, Requester: client,
 		RejectionLog: NewRejectionLog(base.NewLog(slog.New(slog.NewTextHandler(log, nil)), nil), client),
 		NewError:     func(r Rejection) error { return &refusal{r} },
 	}

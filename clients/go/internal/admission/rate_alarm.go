@@ -19,7 +19,7 @@ func (g *Gate) checkRateAlarm(now base.Instant) {
 	// If rateReportAt is in the future, a report is planned already.
 	if g.watchesRate() && now >= g.rateReportAt && g.recent.reachesRate(&g.view.offline, now) {
 		g.rateReportAt = max(now, g.rateReportAt.Add(rateReportGap))
-		g.env.Reporter.ReportRateAt(g, g.rateReportAt)
+		time.AfterFunc(g.rateReportAt.Since(now), func() { g.env.Reporter.FlushEarly(g, Urgent|Regular) })
 	}
 }
 

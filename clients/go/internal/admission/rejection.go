@@ -120,7 +120,7 @@ func (g *Gate) recentFailure(now base.Instant) string {
 // awaitRampEnd causes a refresh at the end of a ramp, so that the log learns of it without a call.
 func (g *Gate) awaitRampEnd(now base.Instant) {
 	if now < g.view.rampUntil {
-		g.checkSlowCallsAt(g.view.rampUntil)
+		g.timed.alarm.RingBy(g.view.rampUntil)
 	}
 }
 

@@ -363,8 +363,6 @@ func (w *reportBuffer) ensureCapacityFor(f *outcome.Failure) {
 // record adds outcomes to their item, and returns it.
 func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base.Instant) *item {
 	w := &g.buffer
-	// This ends the streak, because its item can move in memory.
-	g.streak.grant = nil
 	if g.isOldProbe(granted) {
 		granted, o = &grant{generation: granted.generation, epoch: g.current.epoch, permit: granted.permit}, &outcome.Outcome{Kind: outcome.Ignored}
 	}
@@ -379,7 +377,6 @@ func (g *Gate) record(granted *grant, o *outcome.Outcome, count uint64, now base
 	}
 	i.count(o, count, g.report.Order && i != &w.old)
 	if o.Kind == outcome.Failed {
-		// A streak reads no clock, so its first failure gives the time.
 		i.rule, g.lastFailedAt = rule, now
 		g.keepFailure(i, o)
 	}

@@ -12,15 +12,11 @@ import (
 // isSampled decides about one call. draw is a random number from 0 to 1. Probes are always sampled,
 // and so are all calls if the node has named no share.
 func (g *Gate) isSampled(granted *grant, k outcome.Kind, draw float64) bool {
-	return g.report.Share == nil || draw < g.shareOf(k) || granted.permit != ""
-}
-
-// shareOf is the probability that a call with this outcome is sampled.
-func (g *Gate) shareOf(k outcome.Kind) float64 {
-	if k == outcome.Failed && g.report.FailureFactor > 1 {
-		return g.share * g.report.FailureFactor
+	share := g.share
+	if k == outcome.Failed {
+		share *= max(1, g.report.FailureFactor)
 	}
-	return g.share
+	return g.report.Share == nil || draw < share || granted.permit != ""
 }
 
 // refreshShare limits the share that the node has named for this circuit by its maximum for all

@@ -1,8 +1,6 @@
 package admission
 
 import (
-	"time"
-
 	"brama.example/brama.git/clients/go/internal/base"
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
@@ -14,11 +12,9 @@ import (
 // call allocates nothing. A call that never ends gives up its entry when it becomes slow.
 type timedCalls struct {
 	entries []timedCall
-
-	free   []int
-	serial uint64
-	// When the timekeeper looks at them next, or 0.
-	checkAt base.Instant
+	free    []int
+	serial  uint64
+	alarm   base.Alarm
 }
 
 type timedCall struct {
@@ -65,13 +61,13 @@ func (g *Gate) stopTimer(t *Ticket, ranUntil base.Instant) (isSlow, isUncounted 
 	return !running || ranUntil >= slowAt, running && ranUntil >= slowAt
 }
 
-// CountSlowCalls counts the running calls that have become slow, and sets the timer for the next.
-func (g *Gate) CountSlowCalls() {
+// countSlowCalls counts the running calls that have become slow, and returns when the next one
+// will. It takes the lock.
+func (g *Gate) countSlowCalls(now base.Instant) base.Instant {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	now, next := base.Now(), base.Never
 	g.settle(now)
-	stalled := g.env.Stalls.Before(now)
+	next, stalled := base.Never, g.env.Stalls.Before(now)
 	for index, call := range g.timed.entries {
 		if slowAt := call.slowAt.Add(stalled); call.serial != 0 && slowAt <= now {
 			g.timed.stop(timerID{index, call.serial})
@@ -80,19 +76,8 @@ func (g *Gate) CountSlowCalls() {
 			next = min(next, slowAt)
 		}
 	}
-	if g.timed.checkAt = 0; next != base.Never {
-		// Without this wait, each of thousands of hanging calls would cause a pass over all
-		// entries.
-		g.checkSlowCallsAt(max(next, now.Add(time.Millisecond)))
-	}
 	g.refresh(now)
-}
-
-func (g *Gate) checkSlowCallsAt(at base.Instant) {
-	if g.timed.checkAt == 0 || at < g.timed.checkAt {
-		g.timed.checkAt = at
-		g.env.Timekeeper.CheckAt(g, at)
-	}
+	return next
 }
 
 // countSlow adds one slow call to the next report, and sends that at once if the node asks for it.

@@ -63,9 +63,8 @@ func (g *Gate) Pause(t *Ticket) {
 }
 
 // Await says that the reader begins to wait for an item. It follows Pause or Item.
-func (g *Gate) Await(t *Ticket) {
-	s, now := t.stream, base.Now()
-	if t.HasItem() {
+func (g *Gate) Await(t *Ticket, now base.Instant) {
+	if s := t.stream; t.HasItem() {
 		s.waitingSince, s.stalled = now, g.env.Stalls.Before(now)
 	} else if s.pausedAt != 0 {
 		if s.paused, s.pausedAt = now.Since(s.pausedAt), 0; t.cohort != nil {
@@ -75,7 +74,7 @@ func (g *Gate) Await(t *Ticket) {
 			g.mu.Lock()
 			defer g.mu.Unlock()
 			g.timed.entries[t.timer.index].slowAt = s.slowAt.Add(s.paused)
-			g.checkSlowCallsAt(s.slowAt.Add(s.paused + g.env.Stalls.Before(now)))
+			g.timed.alarm.RingBy(s.slowAt.Add(s.paused + g.env.Stalls.Before(now)))
 		}
 	}
 }
@@ -110,7 +109,7 @@ func (g *Gate) Item(t *Ticket) {
 	}
 	// Inner calls have no slot to share any more, and pass only while this call tests a recovery.
 	if t.outer != nil && !s.awaitsFlow && !t.IsProbe() {
-		t.outer.progress.Store(outerEnded)
+		t.outer.end()
 	}
 	g.refresh(now)
 }

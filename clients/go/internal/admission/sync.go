@@ -38,9 +38,43 @@ func (g *Gate) Take(isRegular bool) (items []TakenItem, every time.Duration) {
 	if isRegular {
 		if calls := g.unanswered.Take(now); calls != nil {
 			items = append(items, TakenItem{&base.ReportItem{Name: g.name, Generation: new(int64), Unanswered: calls}, now})
+		} else if len(items) == 0 {
+			g.deactivateIfIdle()
 		}
 	}
 	return items, g.report.Limit(base.Forever)
+}
+
+// activate includes the gate in regular reports. It must accompany each call and each outcome.
+func (g *Gate) activate() {
+	if !g.isActive.Load() && !g.env.Alone.Load() {
+		g.isActive.Store(true)
+		g.refreshShare()
+		g.env.Reporter.SetActive(g, true)
+		g.env.Reporter.ReportWithin(g.report.Limit(base.Forever), base.Now())
+	}
+}
+
+// activateWithoutLock is activate for the fast paths of Admit. It follows the count of the call.
+func (g *Gate) activateWithoutLock() {
+	if !g.isActive.Load() && !g.env.Alone.Load() {
+		g.mu.Lock()
+		g.activate()
+		g.mu.Unlock()
+	}
+}
+
+// deactivateIfIdle spares regular reports a healthy circuit without calls. Any other gate needs the
+// refresh of Take, because time alone can change its state.
+func (g *Gate) deactivateIfIdle() {
+	// Admit counts its call before it reads the flag. So it sees this store, or we see its call.
+	g.isActive.Store(false)
+	isIdle := g.steady && g.breaker == nil && g.view.modeUntil == 0 && g.unanswered.IsIdle()
+	if (isIdle || g.IsForgotten()) && g.rejections.Load() == 0 {
+		g.env.Reporter.SetActive(g, false)
+	} else {
+		g.isActive.Store(true)
+	}
 }
 
 // Discard removes all outcomes, and returns their number.
@@ -98,7 +132,7 @@ func (g *Gate) Attach(search NodeSearch, offlineAt base.Instant) {
 }
 
 // Forget gives the gate up, unless a call waits for it or needs its state. The gate still counts
-// the calls that end later, and its owner must have them reported.
+// and reports the calls that end later.
 func (g *Gate) Forget() bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -183,7 +217,8 @@ func (g *Gate) replaceView(v view, now base.Instant) {
 	if isNew || v.modeUntil != 0 || v.admit != g.view.admit || v.rejection.Down != g.view.rejection.Down {
 		g.backoff = backoff{}
 	}
-	g.renewTerms(isNew, v.rejection.Down)
+	g.nesting.generation.Store(v.generation)
+	g.nesting.isDown.Store(v.rejection.Down)
 	if g.view = v; !v.missing() {
 		g.seen = v.revision
 	}

@@ -29,7 +29,7 @@ type Ticket struct {
 	timer timerID
 	// Where the call counts as running: nil, a cohort, or sharedSlot.
 	cohort *cohort
-	// This call, as its inner calls see it. It is nil unless they may use its slot or its permit.
+	// This call, as its inner calls see it. It is nil unless the call is marked.
 	outer *outerCall
 	// The outer call whose slot this call uses, or nil.
 	slotOwner *outerCall
@@ -92,26 +92,28 @@ func (t *Ticket) hasLostTime(now base.Instant, stalled time.Duration) bool {
 // start completes the ticket of an admitted call, and times it if the policy counts slow calls.
 func (g *Gate) start(ctx context.Context, t *Ticket, granted *grant, outer *outerCall, timeout time.Duration) {
 	t.grant, t.isInOutage = granted, g.view.rejection.Down
-	g.unanswered.Admitted.Add(1)
-	if g.takeSlot(ctx, t, outer, timeout); t.outer != nil {
+	marks := g.nesting.marks(g.unanswered.Admitted.Add(1)) || g.view.shedding != nil
+	g.activate()
+	if g.takeSlot(ctx, t, outer, timeout, marks); t.outer != nil {
 		t.outer.hasGoroutine = t.outer.isProbe || (g.view.shedding != nil && g.breaker == nil)
 	}
 	if g.view.slow != 0 {
 		slowAt := t.AdmittedAt.Add(g.view.slow)
-		g.checkSlowCallsAt(slowAt)
+		g.timed.alarm.RingBy(slowAt)
 		t.timer = g.timed.start(granted, slowAt.Add(-t.stalled))
 	}
 }
 
 // takeSlot counts an admitted call as running, unless it shares the slot of outer. An inner call
-// does not pass a shared slot on, so the sharing ends with the slot's owner.
-func (g *Gate) takeSlot(ctx context.Context, t *Ticket, outer *outerCall, timeout time.Duration) {
+// does not pass a shared slot on, so the sharing ends with the slot's owner. marks says whether
+// inner calls can find a call with a slot. They can always find a probe.
+func (g *Gate) takeSlot(ctx context.Context, t *Ticket, outer *outerCall, timeout time.Duration, marks bool) {
 	if outer.sharesSlot() {
 		t.cohort, t.slotOwner = sharedSlot, outer
 	}
 	g.load.begin(ctx, t, timeout)
-	if isProbe := t.probing.Load() || t.grant == overdueGrant; isProbe || (t.cohort != nil && t.cohort != sharedSlot) {
-		t.outer = &outerCall{Context: ctx, terms: g.terms.Load(), isProbe: isProbe}
+	if isProbe := t.probing.Load() || t.grant == overdueGrant; isProbe || (marks && t.cohort != nil && t.cohort != sharedSlot) {
+		t.outer = g.nesting.mark(ctx, isProbe)
 	}
 }
 

@@ -83,9 +83,6 @@ func (m *Stalls) Before(now Instant) time.Duration {
 	return time.Duration(m.total.Load())
 }
 
-// LastTick is a clock that is cheap and up to 100 ms late. It is 0 while no timer runs.
-func (m *Stalls) LastTick() Instant { return Instant(m.lastTick.Load()) }
-
 // LatestPause is the last pause that a tick or a call of Before has found, or nil.
 func (m *Stalls) LatestPause() *Pause { return m.lastPause.Load() }
 

@@ -92,7 +92,7 @@ func (c *Classifier) describe(ctx context.Context, err error, found *findings, r
 		return f
 	}
 	if c.Settings.HidesTexts {
-		f.Reason = found.typeReason(err, f.Class)
+		f.Reason, f.lazyReason = found.typeReason(err, f.Class)
 	}
 	f.message = found.message(err)
 	return f

@@ -114,7 +114,7 @@ func reasonText(err error) string {
 }
 
 func factsText(err error) string {
-	found := searchFacts(err, "")
+	found := new(findings).search(err)
 	encoded := found.encode()
 	removeTypes(&encoded)
 	return typeless.Replace(string(base.Encode(encoded)))

@@ -145,35 +145,22 @@ func factsOf(err error, found *findings, class string, reportsLoad bool) *Facts 
 	return &Facts{f.chainFacts, f.members}
 }
 
-// search also keeps what the reason needs, so that each getter runs once.
+// search finds the facts of err. It also keeps what the reason needs, so that each getter runs once.
 func (f *findings) search(err error) Facts {
-	result := searchFacts(err, f.grpcClass)
-	f.isSearched, f.refusals, f.deciding = true, result.refusals, f.decidingChain(result.chains)
-	return result.Facts
-}
-
-type searchResult struct {
-	Facts
-	refusals refusals
-	chains   []statement
-}
-
-// searchFacts also takes the gRPC code in the text of err, or "". A wrapper can keep only that
-// text.
-func searchFacts(err error, grpcClass string) searchResult {
 	var s factSearch
 	chains := s.visit(err)
-	if !s.hasGroup {
-		if said := &chains[0]; !said.isAnswer() && grpcClass != "" {
-			said.codes, said.isRPC = codeList{grpcClass}, true
-		}
-		return searchResult{Facts{chainFacts: chains[0].reported()}, s.refusals, chains}
+	// A wrapper can keep only the text of a gRPC status.
+	if said := &chains[0]; !s.hasGroup && !said.isAnswer() && f.grpcClass != "" {
+		said.codes, said.isRPC = codeList{f.grpcClass}, true
+	}
+	if f.refusals, f.deciding = s.refusals, f.decidingChain(chains); !s.hasGroup {
+		return Facts{chainFacts: chains[0].reported()}
 	}
 	members := distinctMembers(chains, s.isExhausted())
 	if len(members) == 1 {
-		return searchResult{Facts{chainFacts: members[0]}, s.refusals, chains}
+		return Facts{chainFacts: members[0]}
 	}
-	return searchResult{Facts{members: members}, s.refusals, chains}
+	return Facts{members: members}
 }
 
 // distinctMembers ends with an empty member, which means a failure, if any member is missing.

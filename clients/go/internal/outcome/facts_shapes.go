@@ -71,6 +71,10 @@ func plainName(name string) string {
 
 // A shape says where the values of a type can have facts.
 type shape struct {
+	// The results of the functions with the same names.
+	qualifiedName, exportedName string
+	statusPath                  []int
+
 	members []member
 	// The Code of the type is an HTTP status. Otherwise it can be of SMTP, a database or a process.
 	isAboutHTTP bool
@@ -117,9 +121,10 @@ func shapeOf(t reflect.Type) *shape {
 	if known, ok := shapes.Load(t); ok {
 		return known.(*shape)
 	}
-	s := &shape{}
+	s := &shape{qualifiedName: qualifiedName(t), exportedName: exportedName(t)}
 	if target := withoutPointer(t); target.Kind() == reflect.Struct {
 		s.addFields(target)
+		s.statusPath = statusPath(target)
 	}
 	if t.Implements(errorType) {
 		s.addGetters(t)

@@ -93,7 +93,7 @@ func TestFactsFollowTheSharedVectors(t *testing.T) {
 	must(t, json.Unmarshal(text, &vectors))
 	for _, vector := range vectors {
 		t.Run(vector.Name, func(t *testing.T) {
-			found := searchFacts(vector.Error.build(), "")
+			found := new(findings).search(vector.Error.build())
 			encoded := found.encode()
 			removeTypes(&encoded)
 			equal(t, string(base.Encode(encoded)), string(base.Encode(vector.Facts)))

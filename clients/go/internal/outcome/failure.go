@@ -25,8 +25,9 @@ const (
 // whoever shows or sends one passes it through PublicReason first.
 type Failure struct {
 	// Reason is what the fleet is told: the program's own words, or by default the error's type.
-	// It is empty if the program has opted to send the error's message instead.
-	Reason string
+	// It is empty if lazyReason has it, or if the program has opted to send the error's message.
+	Reason     string
+	lazyReason lazyReason
 	// The error's own message, for the log of this process. It is empty if the program has stated
 	// a reason.
 	message errorMessage
@@ -43,12 +44,16 @@ type Failure struct {
 func (f *Failure) ReportedReason() string {
 	if f.Reason != "" {
 		return f.Reason
+	} else if f.lazyReason != nil {
+		return f.lazyReason.reason()
 	}
 	return f.message.String()
 }
 
 // Shorten keeps only the first line of the reported reason, so that long texts can be collected.
-func (f *Failure) Shorten() { f.Reason, f.message = firstLine(f.ReportedReason()), errorMessage{} }
+func (f *Failure) Shorten() {
+	f.Reason, f.lazyReason, f.message = firstLine(f.ReportedReason()), nil, errorMessage{}
+}
 
 // An errorMessage is the result of an error's Error method. The errors of net/http are expensive to
 // format, so for those it holds a frozen copy in place of the text, and formats that on demand.

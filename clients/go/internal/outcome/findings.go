@@ -11,7 +11,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 	"unicode"
@@ -57,10 +56,9 @@ type findings struct {
 	hasBody bool
 	// The response that a Transport counts as a failure.
 	ofTransport *http.Response
-	// The search for the facts has run, and has found these refusals and the chain for the reason.
-	isSearched bool
-	refusals   refusals
-	deciding   statement
+	// What the search for the facts has found for the reason. deciding is nil until that has run.
+	refusals refusals
+	deciding *statement
 
 	inspected int
 }
@@ -87,13 +85,12 @@ var mistakes = []string{
 	"rpc error: code = ResourceExhausted desc = trying to send message larger than max",
 }
 
-// beginsMistake has the first bytes of the mistakes, so that most texts need no comparison.
-var beginsMistake = func() (first [256]bool) {
+// mistakesByInitial spares most texts all comparisons.
+var mistakesByInitial = func() (byInitial [256][]string) {
 	for _, mistake := range mistakes {
-		first[mistake[0]] = true
+		byInitial[mistake[0]] = append(byInitial[mistake[0]], mistake)
 	}
-	first[redisPoolTimeout[0]] = true
-	return first
+	return byInitial
 }()
 
 // The types of errors.New and fmt.Errorf have no name, and say nothing but their texts.
@@ -130,24 +127,11 @@ func (f *findings) inspect(err error) {
 	f.text = textOf(err)
 	f.visit(err)
 	// The text also survives a wrapper that hides the status.
-	if start := indexOfStatus(f.text[:min(len(f.text), maxWrapperBytes)]); start >= 0 && f.grpcClass == "" {
-		f.readStatus(f.text[start:])
-	}
-}
-
-// indexOfStatus looks for the rare byte of grpcPrefix, which is much faster than strings.Index.
-func indexOfStatus(text string) int {
-	for end := len(grpcPrefix) - 2; end < len(text); end++ {
-		skipped := strings.IndexByte(text[end:], '=')
-		if skipped < 0 {
-			break
-		}
-		end += skipped
-		if start := end + 2 - len(grpcPrefix); text[start] == grpcPrefix[0] && strings.HasPrefix(text[start:], grpcPrefix) {
-			return start
+	if head := f.text[:min(len(f.text), maxWrapperBytes)]; f.grpcClass == "" && strings.Contains(head, "=") {
+		if start := strings.Index(head, grpcPrefix); start >= 0 {
+			f.readStatus(f.text[start:])
 		}
 	}
-	return -1
 }
 
 func inspect(err error) (found findings) {
@@ -201,6 +185,7 @@ func (f *findings) visit(err error) {
 
 func (f *findings) visitForeign(err error) {
 	defer func() { _ = recover() }() // A method of err has panicked. The others still count.
+	shape := shapeOf(reflect.TypeOf(err))
 	switch reflect.TypeOf(err) {
 	case publicErrors.Failure:
 		reason, class, retryAfter := publicErrors.ReadFailure(err)
@@ -209,9 +194,7 @@ func (f *findings) visitForeign(err error) {
 		f.rejectedBy = publicErrors.ReadRejection(err)
 		f.rejection = true
 	default:
-		if f.typeName == "" {
-			f.typeName = exportedName(err)
-		}
+		f.typeName = cmp.Or(f.typeName, shape.exportedName)
 	}
 	matcher, canMatch := err.(interface{ Is(error) bool })
 	is := func(target error) bool { return err == target || (canMatch && matcher.Is(target)) }
@@ -231,12 +214,15 @@ func (f *findings) visitForeign(err error) {
 		status = answer.HTTPStatusCode()
 	}
 	f.status = cmp.Or(f.status, status)
-	if status = cmp.Or(status, statusField(err)); isStatus(status) {
+	if field := fieldAt(err, shape.statusPath); status == 0 && field.CanInt() {
+		status = int(field.Int())
+	}
+	if isStatus(status) {
 		if f.response == 0 {
-			f.response, f.responseType = status, exportedName(err)
+			f.response, f.responseType = status, shape.exportedName
 		}
 		f.hasBody = f.hasBody || !wrapsNetworkError(err)
-		f.rejection = f.rejection || (status == http.StatusServiceUnavailable && IsRejectionByProxy(responseIn(err)))
+		f.rejection = f.rejection || (status == http.StatusServiceUnavailable && IsRejectionByProxy(shape.responseIn(err)))
 	}
 	switch wrapper := err.(type) {
 	case interface{ Unwrap() error }:
@@ -279,28 +265,7 @@ func wrapsNetworkError(err error) bool {
 	return false
 }
 
-// statusField is the HTTP status that the errors of most SDKs have in a field, or 0.
-func statusField(err error) int {
-	value := reflect.Indirect(reflect.ValueOf(err))
-	if value.Kind() != reflect.Struct {
-		return 0
-	}
-	known, ok := statusPaths.Load(value.Type())
-	if !ok {
-		known = statusPath(value.Type())
-		statusPaths.Store(value.Type(), known)
-	}
-	if path := known.([]int); path != nil {
-		if field, err := value.FieldByIndexErr(path); err == nil && field.CanInt() {
-			return int(field.Int())
-		}
-	}
-	return 0
-}
-
-// statusPaths has the statusPath of each type so far.
-var statusPaths sync.Map
-
+// statusPath leads to the field in which the errors of most SDKs have their HTTP status, or is nil.
 func statusPath(t reflect.Type) []int {
 	_, hasBody := t.FieldByName("Body")
 	for _, field := range reflect.VisibleFields(t) {
@@ -318,10 +283,10 @@ func isStatus(status int) bool { return status >= 100 && status < len(statusClas
 
 // readLeaf takes the text of an error that wraps no other.
 func (f *findings) readLeaf(text string) {
-	if text == "" || !beginsMistake[text[0]] {
+	if text == "" {
 		return
 	}
-	f.mistake = f.mistake || slices.ContainsFunc(mistakes, func(start string) bool { return strings.HasPrefix(text, start) })
+	f.mistake = f.mistake || slices.ContainsFunc(mistakesByInitial[text[0]], func(start string) bool { return strings.HasPrefix(text, start) })
 	f.poolTimeout = f.poolTimeout || strings.HasPrefix(text, redisPoolTimeout)
 	if f.grpcClass == "" && strings.HasPrefix(text, grpcPrefix) {
 		f.readStatus(text)
@@ -329,8 +294,8 @@ func (f *findings) readLeaf(text string) {
 }
 
 // exportedName is such as "net.OpError". It is "" for the types of errors.New and fmt.Errorf.
-func exportedName(err error) string {
-	qualified := strings.TrimPrefix(reflect.TypeOf(err).String(), "*")
+func exportedName(t reflect.Type) string {
+	qualified := strings.TrimPrefix(t.String(), "*")
 	_, short, _ := strings.Cut(qualified, ".")
 	if first, _ := utf8.DecodeRuneInString(short); unicode.IsUpper(first) {
 		return qualified

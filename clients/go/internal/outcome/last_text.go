@@ -1,7 +1,6 @@
 package outcome
 
 import (
-	"cmp"
 	"strings"
 )
 
@@ -14,7 +13,13 @@ type LastText struct {
 
 // Keep replaces the text with that of f.
 func (l *LastText) Keep(f *Failure) {
-	text := strings.TrimLeft(cmp.Or(f.message.text, f.Reason), " \t\r\n")
+	text := f.message.text
+	if f.message == (errorMessage{}) {
+		text = f.ReportedReason()
+	}
+	if text != "" && text[0] <= ' ' {
+		text = strings.TrimLeft(text, " \t\r\n")
+	}
 	// The extra byte lets firstLine see that the last word is incomplete.
 	l.start, l.frozen = append(l.start[:0], text[:min(len(text), maxTextBytes+1)]...), f.message.frozen
 }

@@ -1,6 +1,7 @@
 package outcome
 
 import (
+	"cmp"
 	"net"
 	"reflect"
 	"strconv"
@@ -23,7 +24,7 @@ type refusals struct {
 
 // textWithoutValues returns "" if the error's own text can stay.
 func (f *findings) textWithoutValues(err error) string {
-	if !f.isSearched && reflect.TypeOf(withoutWrappers(err)) != plainType {
+	if f.deciding == nil && reflect.TypeOf(withoutWrappers(err)) != plainType {
 		s := factSearch{isForRefusals: true}
 		s.visit(err)
 		f.refusals = s.refusals
@@ -39,25 +40,21 @@ func (f *findings) textWithoutValues(err error) string {
 
 // note takes what an error itself says, after the search has visited its causes.
 func (r *refusals) note(err error, said *statement, wrapsRefusal bool) {
-	numbers := shapeOf(reflect.TypeOf(err)).numbers
+	shape := shapeOf(reflect.TypeOf(err))
 	_, isOfNetwork := err.(*net.OpError)
 	switch {
-	case numbers.has(said.number):
-		r.add(err, ": error "+strconv.Itoa(said.number))
+	case shape.numbers.has(said.number):
+		r.add(shape.qualifiedName + ": error " + strconv.Itoa(said.number))
 	case isClientErrorState(said.sqlstate) && !said.fatal:
-		r.add(err, ": SQLSTATE "+said.sqlstate)
-	case quotingTypes[qualifiedName(reflect.TypeOf(err))]:
-		r.add(err, "")
-	case r.failure == nil && !wrapsRefusal && (numbers != nil || said.sqlstate != "" || isOfNetwork):
+		r.add(shape.qualifiedName + ": SQLSTATE " + said.sqlstate)
+	case quotingTypes[shape.qualifiedName]:
+		r.add(shape.qualifiedName)
+	case r.failure == nil && !wrapsRefusal && (shape.numbers != nil || said.sqlstate != "" || isOfNetwork):
 		r.failure = err
 	}
 }
 
-func (r *refusals) add(err error, code string) {
-	if r.count++; r.text == "" {
-		r.text = qualifiedName(reflect.TypeOf(err)) + code
-	}
-}
+func (r *refusals) add(text string) { r.count, r.text = r.count+1, cmp.Or(r.text, text) }
 
 // messageBeforeDocument is for a write error of MongoDB, whose driver appends Details to the text.
 func messageBeforeDocument(err error) (message string, hasDocument bool) {

@@ -12,14 +12,10 @@ func IsRejectionByProxy(response *http.Response) bool {
 	return response != nil && response.StatusCode == http.StatusServiceUnavailable && response.Header.Get("Brama-Rejected") != ""
 }
 
-// responseIn is the response from which statusField has read the status of an error, or nil.
-func responseIn(err error) (response *http.Response) {
-	value := reflect.Indirect(reflect.ValueOf(err))
-	if known, _ := statusPaths.Load(value.Type()); known != nil && len(known.([]int)) > 1 {
-		path := known.([]int)
-		if field, err := value.FieldByIndexErr(path[:len(path)-1]); err == nil && field.CanInterface() {
-			response, _ = reflect.TypeAssert[*http.Response](field)
-		}
+// responseIn is the response through which statusPath leads, or nil.
+func (s *shape) responseIn(err error) (response *http.Response) {
+	if len(s.statusPath) > 1 {
+		response = valueAt[*http.Response](err, s.statusPath[:len(s.statusPath)-1])
 	}
 	return response
 }
@@ -40,12 +36,7 @@ func responseReaderOf(t reflect.Type) func(result any) *http.Response {
 		case !field.IsExported():
 		// resty, req and go-github wrap the standard type.
 		case field.Type == reflect.TypeFor[*http.Response]():
-			return func(result any) *http.Response {
-				if wrapped := fieldAt(result, field.Index); wrapped.IsValid() && wrapped.CanInterface() {
-					return wrapped.Interface().(*http.Response)
-				}
-				return nil
-			}
+			return func(result any) *http.Response { return valueAt[*http.Response](result, field.Index) }
 		case field.Type == reflect.TypeFor[http.Header]():
 			header = field.Index
 		case field.Type == reflect.TypeFor[io.ReadCloser]():
@@ -61,14 +52,9 @@ func responseReaderOf(t reflect.Type) func(result any) *http.Response {
 
 func partsReader(statusPath, headerPath []int) func(any) *http.Response {
 	return func(result any) *http.Response {
-		status, header := fieldAt(result, statusPath), fieldAt(result, headerPath)
-		if !status.CanInt() {
-			return nil
+		if status := fieldAt(result, statusPath); status.CanInt() {
+			return &http.Response{StatusCode: int(status.Int()), Header: valueAt[http.Header](result, headerPath)}
 		}
-		response := &http.Response{StatusCode: int(status.Int())}
-		if header.IsValid() && header.CanInterface() {
-			response.Header = header.Interface().(http.Header)
-		}
-		return response
+		return nil
 	}
 }

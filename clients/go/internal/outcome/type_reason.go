@@ -48,16 +48,19 @@ type chainNames struct {
 	// The first exported type, and the last type or sentinel that says something.
 	outer, inner string
 	errno        syscall.Errno
+	// What the reason says if neither type does.
+	fallback string
 }
 
 // namesOf leaves out the causes of err.
 func namesOf(err error) chainNames {
 	names := chainNames{inner: sentinelName(err)}
 	if t := reflect.TypeOf(err); t != publicErrors.Failure && t != plainType {
-		names.outer = exportedName(err)
+		shape := shapeOf(t)
+		names.outer = shape.exportedName
 		names.errno, _ = err.(syscall.Errno)
 		// The private types of these packages, and of github.com/pkg/errors, only carry a text.
-		name := qualifiedName(t)
+		name := shape.qualifiedName
 		if names.outer != "" || !(strings.HasPrefix(name, "errors.") || strings.HasPrefix(name, "fmt.")) {
 			names.inner = cmp.Or(names.inner, names.outer, name)
 		}
@@ -66,7 +69,7 @@ func namesOf(err error) chainNames {
 }
 
 func (n chainNames) around(cause chainNames) chainNames {
-	return chainNames{cmp.Or(n.outer, cause.outer), cmp.Or(cause.inner, n.inner), cmp.Or(cause.errno, n.errno)}
+	return chainNames{outer: cmp.Or(n.outer, cause.outer), inner: cmp.Or(cause.inner, n.inner), errno: cmp.Or(cause.errno, n.errno)}
 }
 
 // sentinelName returns "" for any other error.
@@ -91,38 +94,50 @@ func sentinelName(err error) string {
 	return failureSentinels[err.Error()]
 }
 
-// typeReason is such as "url.Error: ECONNREFUSED". class serves if no type says anything.
-func (f *findings) typeReason(err error, class string) string {
-	if f.typeName == statusErrorName && isStatus(f.response) && !f.timeout {
-		return StatusText(f.response)
-	}
-	var said statement
+// A lazyReason has the parts of a reason, such as "url.Error: ECONNREFUSED". Few reasons are ever
+// read, so the text is built on demand. That runs no code of the program.
+type lazyReason interface{ reason() string }
+
+// typeReason returns either the reason or its parts. class serves if no type says anything.
+func (f *findings) typeReason(err error, class string) (string, lazyReason) {
+	fallback := cmp.Or(f.grpcClass, class, "error")
 	switch err = withoutWrappers(err); {
-	case reflect.TypeOf(err) == plainType || err == context.DeadlineExceeded:
-		said.names = namesOf(err)
+	case f.typeName == statusErrorName && isStatus(f.response) && !f.timeout:
+		return StatusText(f.response), nil
+	case reflect.TypeOf(err) == plainType:
+		return cmp.Or(sentinelName(err), fallback), nil
+	case err == context.DeadlineExceeded:
+		return ClassTimeout, nil
 	case f.frozen != nil:
-		for link := error(&f.frozen.request); link != nil; link = errors.Unwrap(link) {
-			said.names = said.names.around(namesOf(link))
-		}
-	default:
-		if !f.isSearched {
-			f.search(err)
-		}
-		said = f.deciding
+		return "", f.frozen
+	case f.deciding == nil:
+		f.search(err)
 	}
-	if said.names.outer == "" && said.names.inner == deadlineName {
-		return ClassTimeout
-	}
-	name := cmp.Or(said.names.outer, said.names.inner, f.grpcClass, class, "error")
-	parts := said.appendParts(make([]string, 0, 5), name)
-	if len(parts) == 0 {
-		return name
-	}
-	return name + ": " + strings.Join(parts, ", ")
+	f.deciding.names.fallback = fallback
+	return "", f.deciding
 }
 
-// appendParts adds what follows the name of the type in a reason.
-func (s *statement) appendParts(parts []string, name string) []string {
+func (e *frozenError) reason() string {
+	var said statement
+	for link := error(&e.request); link != nil; link = errors.Unwrap(link) {
+		said.names = said.names.around(namesOf(link))
+	}
+	return said.reason()
+}
+
+func (s *statement) reason() string {
+	if s.names.outer == "" && s.names.inner == deadlineName {
+		return ClassTimeout
+	}
+	name := cmp.Or(s.names.outer, s.names.inner, s.names.fallback)
+	if parts := s.parts(name); len(parts) > 0 {
+		return name + ": " + strings.Join(parts, ", ")
+	}
+	return name
+}
+
+// parts are what follows the name of the type in a reason.
+func (s *statement) parts(name string) (parts []string) {
 	facts := s.reported()
 	if facts.status != 0 {
 		parts = append(parts, "HTTP status "+statusClasses[facts.status])
@@ -149,7 +164,10 @@ func (s *statement) appendParts(parts []string, name string) []string {
 }
 
 // decidingChain picks the member of a group that gives the class, in the order of derivedClass.
-func (f *findings) decidingChain(chains []statement) statement {
+func (f *findings) decidingChain(chains []statement) *statement {
+	if len(chains) == 1 {
+		return &chains[0]
+	}
 	for _, decides := range [...]func(statement) bool{
 		func(s statement) bool { return s.timeout },
 		func(s statement) bool { return f.status != 0 && s.status == f.status },
@@ -158,8 +176,8 @@ func (f *findings) decidingChain(chains []statement) statement {
 		func(s statement) bool { return s.names.inner != "" || s.isAnswer() },
 	} {
 		if index := slices.IndexFunc(chains, decides); index >= 0 {
-			return chains[index]
+			return &chains[index]
 		}
 	}
-	return chains[0]
+	return &chains[0]
 }

@@ -55,6 +55,11 @@ func (u *Unanswered) OnEnd(o *Outcome, began base.Instant) {
 	}
 }
 
+// IsIdle reports whether Take has nothing to tell until the next call.
+func (u *Unanswered) IsIdle() bool {
+	return !u.hadCalls && u.cancelled == 0 && u.Admitted.Load() <= u.ended
+}
+
 // Take returns what a regular report must tell, or nil.
 func (u *Unanswered) Take(now base.Instant) *base.Unanswered {
 	if now < u.nextCheck {

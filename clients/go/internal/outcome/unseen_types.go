@@ -90,9 +90,17 @@ func fieldPath(t reflect.Type, names ...string) (path []int) {
 }
 
 // fieldAt returns an invalid value if the path is nil, or leads through a nil pointer.
-func fieldAt(pointer any, path []int) (field reflect.Value) {
-	if owner := reflect.ValueOf(pointer).Elem(); owner.IsValid() && path != nil {
+func fieldAt(value any, path []int) (field reflect.Value) {
+	if owner := reflect.Indirect(reflect.ValueOf(value)); owner.IsValid() && path != nil {
 		field, _ = owner.FieldByIndexErr(path)
 	}
 	return field
+}
+
+// valueAt is the content of the field that fieldAt finds. It is zero unless that is an exported T.
+func valueAt[T any](value any, path []int) (content T) {
+	if field := fieldAt(value, path); field.IsValid() && field.CanInterface() {
+		content, _ = reflect.TypeAssert[T](field)
+	}
+	return content
 }

@@ -37,8 +37,8 @@ type reporter struct {
 
 	mu  sync.Mutex
 	due map[*admission.Gate]admission.Urgency
-	// The times of the reports that the rates of this process cause.
-	planned   map[*admission.Gate]base.Instant
+	// The gates that a regular report visits. They include forgotten ones that still have outcomes.
+	active    map[*admission.Gate]struct{}
 	isUrgent  bool
 	regularAt base.Instant
 	earlyAt   base.Instant
@@ -60,7 +60,7 @@ type batch struct {
 
 func newReporter(rt *Runtime) *reporter {
 	return &reporter{
-		runtime: rt, wake: base.NewSignal(), retry: base.NewSignal(), due: map[*admission.Gate]admission.Urgency{}, planned: map[*admission.Gate]base.Instant{},
+		runtime: rt, wake: base.NewSignal(), retry: base.NewSignal(), due: map[*admission.Gate]admission.Urgency{}, active: map[*admission.Gate]struct{}{},
 		session: base.SessionStamp{ID: base.RandomID(), Sequence: 1}, regularAt: base.Now().Add(base.Jitter(rt.settings.ReportInterval, 0, 1)),
 	}
 }
@@ -69,19 +69,20 @@ func newReporter(rt *Runtime) *reporter {
 func (r *reporter) FlushEarly(g *admission.Gate, why admission.Urgency) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if before := r.due[g]; before&why == 0 {
-		r.due[g], r.isUrgent = before|why, r.isUrgent || why == admission.Urgent
+	if before := r.due[g]; before&why != why {
+		r.due[g], r.isUrgent = before|why, r.isUrgent || why&admission.Urgent != 0
 		r.wake.Send()
 	}
 }
 
-// ReportRateAt sends a regular report of g at that time.
-func (r *reporter) ReportRateAt(g *admission.Gate, at base.Instant) {
+// SetActive says whether regular reports include g.
+func (r *reporter) SetActive(g *admission.Gate, isActive bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if _, isPlanned := r.planned[g]; !isPlanned {
-		r.planned[g] = at
-		r.wake.Send()
+	if isActive {
+		r.active[g] = struct{}{}
+	} else {
+		delete(r.active, g)
 	}
 }
 
@@ -137,14 +138,10 @@ func (r *reporter) run(ctx context.Context) {
 			base.Sleep(ctx, wait, r.wake)
 		}
 	}
-	r.dropWaiting(append(r.runtime.allGates(), r.dueGates()...)...)
-}
-
-// dueGates include the forgotten ones that still have outcomes.
-func (r *reporter) dueGates() []*admission.Gate {
 	r.mu.Lock()
-	defer r.mu.Unlock()
-	return slices.Collect(maps.Keys(r.due))
+	gates := slices.Collect(maps.Keys(r.active))
+	r.mu.Unlock()
+	r.dropWaiting(gates...)
 }
 
 // Dropped is the number of outcomes that the client has given up.
@@ -170,15 +167,7 @@ func (r *reporter) dropWaiting(gates ...*admission.Gate) (count uint64) {
 func (r *reporter) step(ctx context.Context) time.Duration {
 	r.mu.Lock()
 	now, flushes := base.Now(), r.flushes
-	isFlush, plannedAt := flushes > r.flushed, base.Never
-	for g, at := range r.planned {
-		if at <= now {
-			r.due[g], r.isUrgent = r.due[g]|admission.Urgent|admission.Regular, true
-			delete(r.planned, g)
-		} else {
-			plannedAt = min(plannedAt, at)
-		}
-	}
+	isFlush := flushes > r.flushed
 	canWait, next := !isFlush && !r.isUrgent, r.regularAt
 	if len(r.due) > 0 {
 		next = min(next, r.earlyAt)
@@ -188,31 +177,25 @@ func (r *reporter) step(ctx context.Context) time.Duration {
 	}
 	if now < next && !isFlush {
 		r.mu.Unlock()
-		return min(next, plannedAt).Since(now)
+		return next.Since(now)
 	}
 	isRegular, due := isFlush || now >= r.regularAt, r.due
 	r.due, r.isUrgent = map[*admission.Gate]admission.Urgency{}, false
+	// The gates that were due go first, since calls can be waiting for them.
+	gates := slices.Collect(maps.Keys(due))
 	if isRegular {
 		r.regularAt = now.Add(base.Jitter(r.runtime.ReportInterval(), 0.75, 1))
-	} else {
-		r.earlyAt = max(r.earlyAt, now.Add(-(earlyBurst-1)*earlyGap)).Add(earlyGap)
-	}
-	r.mu.Unlock()
-
-	// The gates that were due go first, since calls can be waiting for them.
-	gates := make([]*admission.Gate, 0, len(due))
-	for g := range due {
-		gates = append(gates, g)
-	}
-	if isRegular {
-		// A gate that was forgotten since the start of this step is only in r.due.
-		for _, g := range append(r.runtime.allGates(), r.dueGates()...) {
+		for g := range r.active {
 			if due[g] == 0 {
 				gates = append(gates, g)
 			}
 			due[g] |= admission.Regular
 		}
+	} else {
+		r.earlyAt = max(r.earlyAt, now.Add(-(earlyBurst-1)*earlyGap)).Add(earlyGap)
 	}
+	r.mu.Unlock()
+
 	every := base.Forever
 	for len(gates) > 0 {
 		b, limit := r.take(gates, due)

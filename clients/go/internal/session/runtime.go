@@ -7,6 +7,7 @@ package session
 import (
 	"cmp"
 	"context"
+	"maps"
 	"os"
 	"slices"
 	"sync"
@@ -43,12 +44,11 @@ type Runtime struct {
 	environment    admission.Environment
 	onConnectivity func(online bool)
 
-	nodes      *transport.Nodes
-	network    *transport.HTTP
-	router     *transport.Router
-	reporter   *reporter
-	requester  *requester
-	timekeeper *timekeeper
+	nodes     *transport.Nodes
+	network   *transport.HTTP
+	router    *transport.Router
+	reporter  *reporter
+	requester *requester
 	// requesting limits the concurrent requests of the program.
 	requesting chan struct{}
 
@@ -89,7 +89,7 @@ func NewRuntime(options Options) *Runtime {
 			Instance: base.RandomID(), Service: cmp.Or(options.Service, "go"), Host: cmp.Or(host, "unknown"),
 			Version: "go/" + options.Version, PID: os.Getpid(),
 		},
-		nodes: transport.NewNodes(options.Endpoints), timekeeper: &timekeeper{wake: base.NewSignal(), checks: map[*admission.Gate]base.Instant{}},
+		nodes:      transport.NewNodes(options.Endpoints),
 		requesting: make(chan struct{}, transport.MaxRequests), done: make(chan struct{}),
 		gates: map[base.Name]*admission.Gate{}, offlineWatchers: map[*watcher]bool{},
 	}
@@ -100,7 +100,7 @@ func NewRuntime(options Options) *Runtime {
 	rt.router, rt.reporter, rt.requester = transport.NewRouter(rt.network, rt.BusyNodeDelay), newReporter(rt), newRequester(rt)
 	rt.environment = admission.Environment{
 		Settings: rt.settings, Stalls: &rt.stalls, Cluster: rt, Reporter: rt.reporter, Requester: rt.requester,
-		Timekeeper: rt.timekeeper, RejectionLog: admission.NewRejectionLog(rt.log, rt), Alone: &rt.alone, NewError: options.NewError,
+		RejectionLog: admission.NewRejectionLog(rt.log, rt), Alone: &rt.alone, NewError: options.NewError,
 	}
 	rt.ctx, rt.stop = context.WithCancelCause(context.Background())
 	rt.cluster.Store(new(string))
@@ -118,7 +118,6 @@ func (rt *Runtime) Start() {
 		rt.Spawn(rt.log.Run)
 		rt.Spawn(rt.reporter.run)
 		rt.Spawn(rt.requester.run)
-		rt.Spawn(rt.timekeeper.run)
 	}
 }
 
@@ -208,11 +207,7 @@ func (rt *Runtime) findGate(circuit base.Name) *admission.Gate {
 func (rt *Runtime) allGates() []*admission.Gate {
 	rt.mu.RLock()
 	defer rt.mu.RUnlock()
-	gates := make([]*admission.Gate, 0, len(rt.gates))
-	for _, g := range rt.gates {
-		gates = append(gates, g)
-	}
-	return gates
+	return slices.Collect(maps.Values(rt.gates))
 }
 
 // AddGate returns the gate of a circuit that has none yet. It is registered and watched.
@@ -230,17 +225,15 @@ func (rt *Runtime) AddGate(circuit base.Name, declared admission.Registration, o
 	return g
 }
 
-// RemoveGates ends the views of gates that are forgotten, and has their last outcomes reported.
+// RemoveGates ends the views of gates that are forgotten.
 func (rt *Runtime) RemoveGates(gates []*admission.Gate) {
 	rt.adding.Lock()
 	defer rt.adding.Unlock()
+	rt.mu.Lock()
 	for _, g := range gates {
-		// The reporter must have the gate before a flush can miss it in rt.gates.
-		rt.ReportForgotten(g)
-		rt.mu.Lock()
 		delete(rt.gates, g.Name())
-		rt.mu.Unlock()
 	}
+	rt.mu.Unlock()
 	if len(gates) == 0 || rt.alone.Load() {
 		return
 	}
@@ -256,13 +249,6 @@ func (rt *Runtime) RemoveGates(gates []*admission.Gate) {
 	})
 	for _, g := range slices.DeleteFunc(moved, (*admission.Gate).IsForgotten) {
 		rt.watch(g, offlineAt)
-	}
-}
-
-// ReportForgotten has the outcomes of a gate reported that no regular report finds.
-func (rt *Runtime) ReportForgotten(g *admission.Gate) {
-	if !rt.settings.Standalone {
-		rt.reporter.FlushEarly(g, admission.Regular)
 	}
 }
 

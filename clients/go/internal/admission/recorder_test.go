@@ -11,29 +11,30 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// A streak must change no result. So this test ends the same 3,000 random calls with and without
-// streaks, and compares the reports, the requests for early reports, and the holds.
+// The shortcuts of End for a steady gate must change no result. So this test ends the same 3,000
+// random calls with and without them, and compares the reports, the requests for early reports, and
+// the holds.
 
 // history ends the random calls, and returns those three things as texts. report is what the node
 // has said about which outcomes to report at once. The gate is set up to admit all calls, and to
 // begin a hold after 9 failures in a row.
-func history(t *testing.T, report base.Reporting, withStreaks bool) (seen []string) {
+func history(t *testing.T, report base.Reporting, withShortcuts bool) (seen []string) {
 	g, random := gateIn(newEnvironment(false, io.Discard), "pay"), rand.New(rand.NewPCG(1, 2))
 	g.update(func(base.Instant) {
 		g.offlineAt, g.report, g.current = base.Never, report, &grant{generation: 1}
 		g.view.admit, g.view.generation, g.view.holdAfter, g.view.offline.Window = base.AdmitAll, 1, 9, waitLimit
 		g.reportNextSuccess = report.NextSuccess
 	})
-	streaks := 0
+	shortcuts := 0
 	for number := range 3000 {
 		o := outcome.Outcome{Kind: outcome.Succeeded}
 		if random.IntN(10) < 6 {
 			o = outcome.Outcome{Kind: outcome.Failed, Reason: fmt.Sprint(number), Class: strings.Repeat("c", random.IntN(11)/10)}
 		}
-		if !withStreaks {
-			g.streak.grant = nil
-		} else if g.streak.grant != nil {
-			streaks++
+		if !withShortcuts {
+			g.quiet, g.steady = nil, false
+		} else if g.steady {
+			shortcuts++
 		}
 		g.End(&Ticket{grant: g.current}, o)
 		seen = append(seen, fmt.Sprint(g.requestedFlushes, g.holdUntil != base.Never))
@@ -45,11 +46,11 @@ func history(t *testing.T, report base.Reporting, withStreaks bool) (seen []stri
 			g.OnReported()
 		}
 	}
-	equal(t, streaks > 1000, withStreaks)
+	equal(t, shortcuts > 1000, withShortcuts)
 	return seen
 }
 
-func TestAStreakChangesNoReport(t *testing.T) {
+func TestTheShortcutsChangeNoReport(t *testing.T) {
 	for _, report := range []base.Reporting{
 		{Failures: true}, {NextSuccess: true}, {Failures: true, Order: true, Rates: true, EveryCalls: 50},
 		{Share: new(float64), NextSuccess: true},
