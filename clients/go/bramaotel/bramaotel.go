@@ -10,6 +10,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	brama "brama.example/brama.git/clients/go"
@@ -23,6 +24,23 @@ type observer struct {
 	calls    metric.Int64Counter
 	duration metric.Float64Histogram
 	online   metric.Int64Gauge
+
+	mu     sync.RWMutex
+	labels map[series]*labels
+}
+
+// A program can make the names of circuits from its input, so the cache of labels needs a limit.
+const maxSeries = 10_000
+
+// A series has the values of the attributes of a call. scope and cause can be empty.
+type series struct{ circuit, scope, outcome, cause string }
+
+// labels are the attributes of a series. They are cached, because building them costs several times
+// as much as a guarded call.
+type labels struct {
+	attributes []attribute.KeyValue
+	add        []metric.AddOption
+	record     []metric.RecordOption
 }
 
 // New returns an observer that uses the global meter provider, and marks the span in the context of
@@ -39,28 +57,48 @@ func NewWithProvider(provider metric.MeterProvider) brama.Observer {
 	if err := errors.Join(callsErr, durationErr, onlineErr); err != nil {
 		otel.Handle(err)
 	}
-	return &observer{calls, duration, online}
+	return &observer{calls: calls, duration: duration, online: online, labels: map[series]*labels{}}
 }
 
 func (o *observer) ObserveCall(ctx context.Context, circuit *brama.Circuit, outcome brama.Outcome, duration time.Duration, rejection *brama.RejectedError) {
-	attributes := append(make([]attribute.KeyValue, 0, 4),
-		attribute.String("brama.circuit", circuit.Name()), attribute.String("brama.outcome", string(outcome)))
-	span := trace.SpanFromContext(ctx)
-	span.SetAttributes(attributes...)
-	if scope := circuit.Scope(); scope != "" {
-		attributes = append(attributes, attribute.String("brama.scope", scope))
-	}
+	key := series{circuit: circuit.Name(), scope: circuit.Scope(), outcome: string(outcome)}
 	if rejection != nil {
-		cause := attribute.String("brama.rejection.cause", cmp.Or(string(rejection.SheddingCause), string(rejection.Cause)))
-		attributes = append(attributes, cause)
-		// A call to a second provider overwrites brama.circuit, so the rejection names its own.
-		span.SetAttributes(cause, attribute.String("brama.rejection.circuit", circuit.Name()))
-		span.AddEvent("brama.rejected", trace.WithAttributes(attributes...))
+		key.cause = cmp.Or(string(rejection.SheddingCause), string(rejection.Cause))
 	}
-	labels := metric.WithAttributes(attributes...)
-	if o.calls.Add(ctx, 1, labels); rejection == nil {
-		o.duration.Record(ctx, duration.Seconds(), labels)
+	labels := o.labelsOf(key)
+	if span := trace.SpanFromContext(ctx); span.IsRecording() {
+		if span.SetAttributes(labels.attributes[:2:2]...); rejection != nil {
+			// A call to a second provider overwrites brama.circuit, so the rejection names its own.
+			span.SetAttributes(attribute.String("brama.rejection.cause", key.cause), attribute.String("brama.rejection.circuit", key.circuit))
+			span.AddEvent("brama.rejected", trace.WithAttributes(labels.attributes...))
+		}
 	}
+	if o.calls.Add(ctx, 1, labels.add...); rejection == nil {
+		o.duration.Record(ctx, duration.Seconds(), labels.record...)
+	}
+}
+
+func (o *observer) labelsOf(key series) *labels {
+	o.mu.RLock()
+	known := o.labels[key]
+	if o.mu.RUnlock(); known != nil {
+		return known
+	}
+	attributes := []attribute.KeyValue{attribute.String("brama.circuit", key.circuit), attribute.String("brama.outcome", key.outcome)}
+	if key.scope != "" {
+		attributes = append(attributes, attribute.String("brama.scope", key.scope))
+	}
+	if key.cause != "" {
+		attributes = append(attributes, attribute.String("brama.rejection.cause", key.cause))
+	}
+	option := metric.WithAttributes(attributes...)
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if len(o.labels) >= maxSeries {
+		clear(o.labels)
+	}
+	o.labels[key] = &labels{attributes, []metric.AddOption{option}, []metric.RecordOption{option}}
+	return o.labels[key]
 }
 
 func (o *observer) ObserveConnectivity(online bool) {
