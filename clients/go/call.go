@@ -46,7 +46,7 @@ func ExecuteWithFallback[T any](
 		defer call.ticket.MarkGoroutine()()
 	}
 	result, err = work(call.ctx)
-	if t := reflect.TypeOf(result); outcome.CanHideWork(t) && err == nil && !circuit.shared.results.IsHarmless(t) {
+	if t := reflect.TypeOf(result); outcome.CanHideWork(t) && err == nil && !circuit.client.unseen.IsHarmless(&circuit.shared.results, t) {
 		call.endWithResult(result)
 	} else {
 		call.Done(err)
@@ -196,8 +196,9 @@ func (c *Call) end(o outcome.Outcome) {
 		circuit.shared.endUnreadBefore(c.ticket.AdmittedAt)
 	}
 	if c.limit == nil {
-		circuit.afterCall(c.ctx, circuit.gate.End(&c.ticket, o), c.ticket.AdmittedAt, nil)
+		o.Kind = circuit.gate.End(&c.ticket, o)
 	} else {
-		circuit.afterCall(c.ctx, c.limit.end(&c.ticket, o), c.ticket.AdmittedAt, nil)
+		o.Kind = c.limit.end(&c.ticket, o)
 	}
+	circuit.afterCall(c.ctx, o.Kind, c.ticket.AdmittedAt, nil)
 }

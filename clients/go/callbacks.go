@@ -10,24 +10,18 @@ import (
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
 
-// startCallbacks starts the goroutine for OnStateChange and OnConnectivity, once.
-func (c *Client) startCallbacks() {
-	if c.hasCallbacks.CompareAndSwap(false, true) {
-		c.runtime.Spawn(func(ctx context.Context) {
-			c.callbacks.Drain(ctx, c.log.Protect, func() { c.log.Warn("a callback is too slow, and has missed changes") })
-		})
-	}
-}
+// callLater runs OnStateChange and OnConnectivity in the background, in order.
+func (c *Client) callLater(callback func()) { c.callbacks.Put(func() { c.log.Protect(callback) }) }
 
 // announce runs with the lock of the gate held. Without a cluster, each change is an event.
 func (s *sharedCircuit) announce(from, to base.State, reason string) {
 	c := s.client
-	if c.runtime.IsStopped() {
+	if c.runtime.Life().Err() != nil {
 		return
 	}
 	s.listening.Lock()
 	for _, callback := range s.listeners {
-		c.callbacks.Put(func() { callback(s.name.Identifier, State(from), State(to)) })
+		c.callLater(func() { callback(s.name.Identifier, State(from), State(to)) })
 	}
 	s.listening.Unlock()
 	if c.config.Standalone {
@@ -64,10 +58,10 @@ type Observer interface {
 
 func (c *Client) onConnectivity(online bool) {
 	if observer := c.config.Observer; observer != nil {
-		c.callbacks.Put(func() { observer.ObserveConnectivity(online) })
+		c.callLater(func() { observer.ObserveConnectivity(online) })
 	}
 	if callback := c.config.OnConnectivity; callback != nil {
-		c.callbacks.Put(func() { callback(online) })
+		c.callLater(func() { callback(online) })
 	}
 }
 

@@ -98,9 +98,6 @@ func (c *Client) Circuit(settings Settings) (*Circuit, error) {
 	if err != nil {
 		return nil, err
 	}
-	if settings.OnStateChange != nil {
-		c.startCallbacks()
-	}
 	if c.config.Standalone {
 		c.warnOfIgnoredOptions(circuit, clusterOnly)
 	}

@@ -17,10 +17,8 @@ type Client struct {
 	log       *base.Log
 	runtime   *session.Runtime
 	unseen    *outcome.Unseen
-	callbacks *base.Mailbox[func()]
-	// The goroutine for OnStateChange and OnConnectivity was started.
-	hasCallbacks atomic.Bool
-	closing      atomic.Bool
+	callbacks base.Mailbox
+	closing   atomic.Bool
 
 	// declaring makes the first declaration of a circuit one step.
 	declaring sync.Mutex
@@ -42,14 +40,10 @@ type Client struct {
 // Each error matches [ErrConfig].
 func NewClient(config Config) (*Client, error) {
 	c, err := assembleClient(config)
-	if err != nil {
-		return nil, err
+	if err == nil {
+		c.runtime.Start()
 	}
-	if !c.config.Standalone && (c.config.OnConnectivity != nil || c.config.Observer != nil) {
-		c.startCallbacks()
-	}
-	c.runtime.Start()
-	return c, nil
+	return c, err
 }
 
 // assembleClient starts nothing.
@@ -61,11 +55,12 @@ func assembleClient(config Config) (*Client, error) {
 	}
 	c := &Client{
 		maxCircuits: maxCircuits, hasService: hasService,
-		config: config, settings: config.settings(), log: base.NewLog(config.Logger, publicError),
-		callbacks: base.NewMailbox[func()](), circuits: map[base.Name]*sharedCircuit{}, ignoredOptions: map[string]bool{},
+		config: config, settings: config.settings(),
+		circuits: map[base.Name]*sharedCircuit{}, ignoredOptions: map[string]bool{},
 	}
 	options := session.Options{
-		Settings: c.settings, Log: c.log, Service: config.Service, Version: Version, NewError: newRejectedError,
+		Settings: c.settings, Logger: config.Logger, PublicError: publicError,
+		Service: config.Service, Version: Version, NewError: newRejectedError,
 		Credentials: transport.Credentials{CA: config.CA, Cert: config.Cert, Key: config.Key, Token: config.Token, TokenFile: config.TokenFile},
 	}
 	if !config.Standalone {
@@ -79,6 +74,9 @@ func assembleClient(config Config) (*Client, error) {
 	if config.OnConnectivity != nil || config.Observer != nil {
 		options.OnConnectivity = c.onConnectivity
 	}
-	c.runtime, c.unseen = session.NewRuntime(options), outcome.NewUnseen(c.log, config.WarnUnseen != Off)
+	c.runtime = session.NewRuntime(options)
+	c.log = c.runtime.Log()
+	c.unseen = outcome.NewUnseen(c.log, config.WarnUnseen != Off)
+	c.callbacks.Spawn, c.callbacks.OnLoss = c.runtime.Spawn, func() { c.log.Warn("a callback is too slow, and has missed changes") }
 	return c, nil
 }

@@ -69,24 +69,17 @@ func (c *Circuit) Register(ctx context.Context) error {
 	}
 	ctx, cancel := client.runtime.Limit(ctx)
 	defer cancel()
-	entry := g.WantedWithRegistration()
-	return publicError(client.runtime.SyncView(ctx, func() base.WantedCircuit { return entry }))
+	return publicError(client.runtime.SyncView(ctx, g.WantedWithRegistration))
 }
 
 // Status reads the circuit from the cluster. It includes all outcomes of this client so far.
 func (c *Circuit) Status(ctx context.Context) (Status, error) {
-	g, client := c.current().gate, c.client
-	if client.config.Standalone {
+	if c.client.config.Standalone {
 		return c.localStatus(), nil
-	}
-	ctx, cancel := client.runtime.Limit(ctx)
-	defer cancel()
-	if err := client.runtime.Prepare(ctx, g); err != nil {
-		return Status{}, publicError(err)
 	}
 	var answer struct{ Circuit json.RawMessage }
 	get := transport.Request{Method: http.MethodGet, Path: c.path(""), Repeatable: true}
-	if err := client.runtime.Call(ctx, get, &answer); err != nil {
+	if err := c.client.runtime.Call(ctx, c.current().gate, get, &answer); err != nil {
 		return Status{}, publicError(err)
 	}
 	status := Status{Data: answer.Circuit}
@@ -106,7 +99,7 @@ func (c *Circuit) Open(ctx context.Context, reason string, expiry time.Duration)
 		c.current().gate.OpenAlone(reason, policy.offlineRules(admission.OfflineRules{}, true).Open)
 		return nil
 	}
-	return publicError(c.command(ctx, "/open", reason, body))
+	return c.command(ctx, "/open", reason, body)
 }
 
 // Reset closes the circuit for all clients, and clears its failures. It needs the role operate.
@@ -115,26 +108,15 @@ func (c *Circuit) Reset(ctx context.Context, reason string) error {
 		c.current().gate.ResetAlone()
 		return nil
 	}
-	return publicError(c.command(ctx, "/reset", reason, base.Object{}))
+	return c.command(ctx, "/reset", reason, base.Object{})
 }
 
 func (c *Circuit) command(ctx context.Context, path, reason string, body base.Object) error {
-	g, client := c.current().gate, c.client
-	ctx, cancel := client.runtime.Limit(ctx)
-	defer cancel()
-	if err := client.runtime.Prepare(ctx, g); err != nil {
-		return err
-	}
 	if reason != "" {
 		body["reason"] = reason
 	}
 	post := transport.Request{Method: http.MethodPost, Path: c.path(path), Body: base.Encode(body)}
-	if err := client.runtime.Call(ctx, post, &struct{}{}); err != nil {
-		return err
-	}
-	// The next call must see the command. If this fails, the stream brings the view.
-	_ = client.runtime.SyncView(ctx, g.Wanted)
-	return nil
+	return publicError(c.client.runtime.Call(ctx, c.current().gate, post, &struct{}{}))
 }
 
 func (c *Circuit) path(suffix string) string {

@@ -16,7 +16,7 @@ type sharedCircuit struct {
 	client    *Client
 	name      base.Name
 	gate      *admission.Gate
-	results   outcome.CheckedTypes
+	results   outcome.FirstType
 	redirects redirects
 	timeouts  timeouts
 	// The latest body that nobody has read or closed yet, or nil.
@@ -48,18 +48,6 @@ func (c *Client) findCircuit(circuit base.Name) *sharedCircuit {
 	return c.circuits[circuit]
 }
 
-// findOrAddCircuit adds no circuit whose settings are invalid.
-func (c *Client) findOrAddCircuit(circuit base.Name, settings *Settings) (*sharedCircuit, error) {
-	if known := c.findCircuit(circuit); known != nil && !known.gate.IsForgotten() {
-		return known, nil
-	}
-	declared, err := declaration{}.with(settings, c)
-	if err != nil {
-		return nil, err
-	}
-	return c.addCircuit(circuit, declared, settings.OnStateChange), nil
-}
-
 // addCircuit returns the known circuit if there is one. onChange can be nil.
 func (c *Client) addCircuit(circuit base.Name, declared declaration, onChange listener) *sharedCircuit {
 	c.declaring.Lock()
@@ -85,9 +73,13 @@ func (c *Client) addCircuit(circuit base.Name, declared declaration, onChange li
 // breaker lacks.
 func (c *Client) declare(circuit base.Name, settings *Settings) (*sharedCircuit, []string, error) {
 	for {
-		shared, err := c.findOrAddCircuit(circuit, settings)
-		if err != nil {
-			return nil, nil, err
+		shared := c.findCircuit(circuit)
+		if shared == nil || shared.gate.IsForgotten() {
+			declared, err := declaration{}.with(settings, c)
+			if err != nil {
+				return nil, nil, err
+			}
+			shared = c.addCircuit(circuit, declared, settings.OnStateChange)
 		}
 		if clusterOnly, isDone, err := shared.declare(settings); isDone {
 			return shared, clusterOnly, err

@@ -49,3 +49,44 @@ func TestACallInsideOneThatSharesNothingSharesItsOwnSlot(t *testing.T) {
 		return circuit.Do(middle.Context(), succeed)
 	}))
 }
+
+func isMarked(ctx context.Context) bool { return ctx != background }
+
+// markedOf makes so many calls, and counts those that inner calls could find.
+func markedOf(circuit *Circuit, calls int) (marked int) {
+	for range calls {
+		circuit.Do(background, func(ctx context.Context) error {
+			if isMarked(ctx) {
+				marked++
+			}
+			return nil
+		})
+	}
+	return marked
+}
+
+func TestACircuitMarksASampleOfItsCallsUntilItHasSeenThemNest(t *testing.T) {
+	circuit := limited(t, nil, true)
+	equal(t, markedOf(circuit, 64), 64)
+	equal(t, markedOf(circuit, 610), 10)
+	// Outer and inner calls alternate, so an even interval could mark only the inner ones.
+	for range 61 {
+		must(t, circuit.Do(background, func(ctx context.Context) error { return circuit.Do(ctx, succeed) }))
+	}
+	equal(t, markedOf(circuit, 100), 100)
+}
+
+func TestUnmarkedCallsTakeSlotsOfALimitThatBeginsLater(t *testing.T) {
+	circuit := limited(t, nil, true)
+	markedOf(circuit, 64)
+	early, err := circuit.Allow(background)
+	must(t, err)
+	equal(t, isMarked(early.Context()), false)
+	circuit.gate.OnView(&base.CircuitView{
+		Admit: base.AdmitAll, State: base.StateClosed, Generation: 1, Report: &base.Reporting{Load: true},
+		Shedding: &base.Shedding{}, Limit: &base.ViewLimit{Running: 1, Share: 1},
+	}, true)
+	matches(t, circuit.Do(background, succeed), ErrRejected)
+	early.Done(nil)
+	equal(t, markedOf(circuit, 100), 100)
+}

@@ -20,7 +20,7 @@ func TestThePolicyHasTheOptionsOfTheNodesSchema(t *testing.T) {
 		}
 	}
 	client := newClient(t, clusterConfig(t))
-	must(t, client.runtime.Call(background, transport.Request{Method: http.MethodGet, Path: "/openapi.json", Repeatable: true}, &document))
+	must(t, client.runtime.Call(background, client.MustCircuit(Settings{Name: "start"}).gate, transport.Request{Method: http.MethodGet, Path: "/openapi.json", Repeatable: true}, &document))
 	schema, own := document.Components.Schemas["Policy"].Properties, map[string]bool{}
 	examples := map[string]any{
 		"int": 1, "float64": 1.0, "Duration": time.Second, "Switch": On, "State": StateOpen, "": map[string]int{"503": 1},

@@ -59,13 +59,11 @@ func (c *Call) noteRedirect(request *http.Request, response *http.Response) {
 
 // allowRequest is Allow. A request that follows a redirect takes over its admission.
 func (c *Circuit) allowRequest(request *http.Request) (call Call, err error) {
-	ctx := request.Context()
-	if request.Response == nil || request.Response.Request == nil {
-		err = c.allow(ctx, &call, c.limits)
-		return call, err
-	}
 	c = c.current()
-	passed, _ := request.Response.Request.Context().Value(redirectKey{}).(redirect)
+	ctx, passed := request.Context(), redirect{}
+	if request.Response != nil && request.Response.Request != nil {
+		passed, _ = request.Response.Request.Context().Value(redirectKey{}).(redirect)
+	}
 	if r := &c.shared.redirects; passed.gate == c.gate {
 		r.mu.Lock()
 		r.areFollowed, r.waitingSince = true, 0

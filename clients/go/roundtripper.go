@@ -47,9 +47,7 @@ func (t *Transport) RoundTrip(request *http.Request) (*http.Response, error) {
 		return t.base().RoundTrip(request)
 	}
 	defer call.failIfRunning()
-	if call.ticket.NeedsGoroutine() {
-		defer call.ticket.MarkGoroutine()()
-	}
+	defer call.markGoroutine()()
 	traced := traceRequest(call.ctx, request, t.base())
 	sent := &traced.request
 	response, err := t.base().RoundTrip(sent)

@@ -62,7 +62,9 @@ type Subscription struct {
 	names  map[base.Name]bool
 	scopes map[string]bool
 	query  url.Values
-	local  *base.Mailbox[Event]
+	// The events of a standalone client. run takes the place of the mailbox's goroutine.
+	local  base.Mailbox
+	drains chan func(context.Context)
 	// The query chooses more circuits than the filter.
 	filtersItself bool
 
@@ -130,9 +132,14 @@ func (s *Subscription) Err() error {
 func newSubscription(c *Client, filter Filter, callback func(Event)) *Subscription {
 	s := &Subscription{
 		client: c, callback: callback, query: url.Values{}, names: map[base.Name]bool{}, scopes: map[string]bool{},
-		local: base.NewMailbox[Event](), started: make(chan struct{}), done: make(chan struct{}),
+		drains: make(chan func(context.Context), 1), started: make(chan struct{}), done: make(chan struct{}),
 	}
 	s.markStarted = sync.OnceFunc(func() { close(s.started) })
+	s.local.OnLoss = func() { s.deliver(Event{Type: EventGap}) }
+	s.local.Spawn = func(drain func(context.Context)) bool {
+		s.drains <- drain // A mailbox asks again only after the last one has run.
+		return true
+	}
 	ofNames := map[string]bool{}
 	for _, circuit := range filter.Circuits {
 		s.names[circuit.gate.Name()], ofNames[circuit.Scope()] = true, true
@@ -163,8 +170,13 @@ func (s *Subscription) run(ctx context.Context) {
 	defer s.end()
 	c := s.client
 	if c.config.Standalone {
-		s.markStarted()
-		s.local.Drain(ctx, s.deliver, func() { s.deliver(Event{Type: EventGap}) })
+		for s.markStarted(); ctx.Err() == nil || len(s.drains) > 0; {
+			select {
+			case drain := <-s.drains:
+				drain(ctx)
+			case <-ctx.Done():
+			}
+		}
 		return
 	}
 	refused := c.runtime.ReadEvents(ctx, &session.EventReader{
@@ -215,10 +227,11 @@ func (s *Subscription) offer(circuit base.Name, from, to State, reason string) {
 		return wanted == "state_change" || wanted == transitions[to] || (wanted == "condition_change" && condition != "")
 	}
 	if types := s.query["events"]; s.chooses(circuit) && (len(types) == 0 || slices.ContainsFunc(types, selects)) {
-		s.local.Put(Event{
+		event := Event{
 			Type: transitions[to], Circuit: circuit.Identifier, Scope: circuit.Scope,
 			PreviousState: from, NewState: to, Reason: reason, Condition: condition,
-		})
+		}
+		s.local.Put(func() { s.deliver(event) })
 	}
 }
 

@@ -66,11 +66,11 @@ func newWaitLimits(ctx context.Context, timeout, longest time.Duration, now base
 // returned copy would slow each call. timeout can be 0. The error comes from Environment.NewError,
 // or is that of ctx.
 func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) error {
-	now, stalls := base.Now(), g.env.Stalls
-	t.askedAt, t.AdmittedAt, t.stalled = now, now, stalls.Before(now)
-	t.successes = g.allSuccesses.Load()
+	now := base.Now()
+	t.askedAt = now
+	g.stamp(t, now)
 	// After a pause of the process, the cached results can be out of date. An update renews them.
-	if stalls.LatestPause() != g.lastPause.Load() {
+	if g.env.Stalls.LatestPause() != g.lastPause.Load() {
 		g.update(func(base.Instant) {})
 	}
 	// The cached result of check 10: all calls are admitted.
@@ -126,31 +126,31 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 			return g.countRejection(now)
 		}
 		hasAwaitedProbe = hasAwaitedProbe || call.awaitsProbe
-		changed := g.changes.Channel()
-		g.mu.Unlock()
-		base.Sleep(ctx, waitUntil.Since(now), changed)
-		err := ctx.Err()
-		g.mu.Lock()
+		g.changes.Wait(ctx, waitUntil.Since(now), &g.mu)
 		if now = base.Now(); call.awaitsProbe && now >= call.giveUpAt && g.state != base.StateClosed {
 			// The call's time is used up, so it gets a rejection, and no error of ctx.
 			g.rejectBesideProbe(now)
 			return g.countRejection(now)
-		} else if err != nil {
+		} else if err := ctx.Err(); err != nil {
 			return err
 		} else if call.awaitsProbe {
 			// The call is decided again, and can need a permit of its own.
 			call.awaitsProbe, call.permit = false, min(waitUntil, now.Add(g.env.Settings.AcquireTimeout))
 		}
-		t.AdmittedAt, t.stalled = now, stalls.Before(now)
-		t.successes = g.allSuccesses.Load()
+		g.stamp(t, now)
 	}
+}
+
+// stamp notes the moment at which a call is decided. It needs no lock.
+func (g *Gate) stamp(t *Ticket, now base.Instant) {
+	t.AdmittedAt, t.stalled, t.successes = now, g.env.Stalls.Before(now), g.allSuccesses.Load()
 }
 
 // AdmitAfter admits a call that continues one which was no probe, as a request after a redirect
 // does.
 func (g *Gate) AdmitAfter(ctx context.Context, t, ended *Ticket, timeout time.Duration) {
-	now := base.Now()
-	t.askedAt, t.AdmittedAt, t.stalled, t.successes = now, now, g.env.Stalls.Before(now), g.allSuccesses.Load()
+	t.askedAt = base.Now()
+	g.stamp(t, t.askedAt)
 	outer := g.outerOf(ctx)
 	g.mu.Lock()
 	defer g.mu.Unlock()

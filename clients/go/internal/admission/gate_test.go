@@ -33,7 +33,6 @@ func (*fakeClient) SetActive(*Gate, bool)                    {}
 func (*fakeClient) ReportWithin(time.Duration, base.Instant) {}
 func (*fakeClient) IsOwn(string) bool                        { return false }
 func (*fakeClient) Register(*Gate)                           {}
-func (*fakeClient) IsStopped() bool                          { return false }
 
 func (*fakeClient) Spawn(work func(context.Context)) bool {
 	go work(background)
@@ -65,7 +64,7 @@ func newEnvironment(standalone bool, log io.Writer) *Environment {
 			Standalone: standalone, OnUnreachable: base.UnreachableLocal, AcquireTimeout: waitLimit, UnreachableAfter: time.Hour,
 		},
 		Stalls: &base.Stalls{}, Alone: alone, Cluster: client, Reporter: client, Requester: client,
-		RejectionLog: NewRejectionLog(base.NewLog(slog.New(slog.NewTextHandler(log, nil)), nil), client),
+		RejectionLog: NewRejectionLog(base.NewLog(slog.New(slog.NewTextHandler(log, nil)), nil, client.Spawn)),
 		NewError:     func(r Rejection) error { return &refusal{r} },
 	}
 }

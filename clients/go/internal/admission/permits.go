@@ -61,7 +61,6 @@ type PermitAnswer struct {
 // at most permitWaitLimit, or until life ends, which is the context of the whole client.
 func (g *Gate) OnPermitAnswer(life context.Context, asked PermitAnswer) {
 	var permit *grant
-	var taken <-chan struct{}
 	g.update(func(now base.Instant) {
 		answer, askAt := asked.Result.Answer, now.Add(minAskPause)
 		switch {
@@ -89,16 +88,14 @@ func (g *Gate) OnPermitAnswer(life context.Context, asked PermitAnswer) {
 
 	// If the caller has left, the next one can take the permit. Otherwise calls that cannot wait as
 	// long as a request takes would never probe.
-	for until := base.Now().Add(permitWaitLimit); permit != nil; base.Sleep(life, until.Since(base.Now()), taken) {
-		g.mu.Lock()
-		if g.permit == permit && (base.Now() >= until || life.Err() != nil) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for until := base.Now().Add(permitWaitLimit); permit != nil && g.permit == permit; {
+		if rest := until.Since(base.Now()); rest > 0 && life.Err() == nil {
+			g.changes.Wait(life, rest, &g.mu)
+		} else {
 			g.returnPermit()
 		}
-		if taken = g.changes.Channel(); g.permit != permit {
-			g.mu.Unlock()
-			return
-		}
-		g.mu.Unlock()
 	}
 }
 
@@ -107,10 +104,7 @@ func (g *Gate) GiveUpPermit(ctx context.Context) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	for answers := g.answers; g.acquiring && g.answers == answers && ctx.Err() == nil; {
-		changed := g.changes.Channel()
-		g.mu.Unlock()
-		base.Sleep(ctx, base.Forever, changed)
-		g.mu.Lock()
+		g.changes.Wait(ctx, base.Forever, &g.mu)
 	}
 	g.returnPermit()
 }

@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -40,41 +41,26 @@ func (g *Gate) WaitReady(ctx, life context.Context) error {
 	}
 	g.waiters.Add(1)
 	defer g.waiters.Add(-1)
-	for {
-		pause, changed := g.nextLook()
+	either, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(life, cancel)()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for now := base.Now(); ; now = base.Now() {
+		pause := g.readyIn(now)
 		if pause == 0 {
 			return nil
 		}
-		timer := time.NewTimer(pause)
-		select {
-		case <-timer.C:
-		case <-changed:
-		case <-ctx.Done():
-		case <-life.Done():
+		// The answer can change at these times without a broadcast.
+		for _, at := range [...]base.Instant{g.offlineAt, g.unansweredAt, g.registerAt} {
+			if at > now {
+				pause = min(pause, at.Since(now))
+			}
 		}
-		if timer.Stop(); ctx.Err() != nil {
-			return ctx.Err()
-		} else if life.Err() != nil {
-			return base.ErrClosed
+		if g.changes.Wait(either, pause, &g.mu); either.Err() != nil {
+			return cmp.Or(ctx.Err(), base.ErrClosed)
 		}
 	}
-}
-
-// nextLook returns when WaitReady checks again, or 0 if the circuit is ready. It takes the lock.
-func (g *Gate) nextLook() (pause time.Duration, changed <-chan struct{}) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	now := base.Now()
-	if pause = g.readyIn(now); pause == 0 {
-		return 0, nil
-	}
-	// The answer can change at these times, and nothing closes the channel for that.
-	for _, at := range [...]base.Instant{g.offlineAt, g.unansweredAt, g.registerAt} {
-		if at > now {
-			pause = min(pause, at.Since(now))
-		}
-	}
-	return pause, g.changes.Channel()
 }
 
 // readyIn follows decide, but takes no permit and counts nothing.

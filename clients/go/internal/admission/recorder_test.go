@@ -32,7 +32,7 @@ func history(t *testing.T, report base.Reporting, withShortcuts bool) (seen []st
 			o = outcome.Outcome{Kind: outcome.Failed, Reason: fmt.Sprint(number), Class: strings.Repeat("c", random.IntN(11)/10)}
 		}
 		if !withShortcuts {
-			g.quiet, g.steady = nil, false
+			g.steady = false
 		} else if g.steady {
 			shortcuts++
 		}

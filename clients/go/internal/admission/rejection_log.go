@@ -1,7 +1,6 @@
 package admission
 
 import (
-	"context"
 	"fmt"
 	"log/slog"
 	"sync"
@@ -21,8 +20,8 @@ const (
 )
 
 type RejectionLog struct {
-	log        *base.Log
-	background Spawner
+	log   *base.Log
+	alarm base.Alarm
 
 	mu sync.Mutex
 	// How many more lines may name a circuit in this period.
@@ -32,27 +31,13 @@ type RejectionLog struct {
 	begun, ended int
 	// The circuits whose latest change must still be logged, in a later period.
 	waiting map[*loggedCircuit]bool
-	timer   *time.Timer
-	// The lines that are not written yet. A log handler is code of the program and can block, so a
-	// goroutine writes them. It ends when there are none.
-	lines []logLine
-}
-
-// A Spawner runs work in the background until the client is closed.
-type Spawner interface {
-	// Spawn returns false, and runs nothing, once IsStopped returns true.
-	Spawn(work func(context.Context)) bool
-	IsStopped() bool
 }
 
 // NewRejectionLog returns a log that writes its lines in the background.
-func NewRejectionLog(log *base.Log, background Spawner) *RejectionLog {
-	return &RejectionLog{log: log, background: background, waiting: map[*loggedCircuit]bool{}}
-}
-
-type logLine struct {
-	level slog.Level
-	text  string
+func NewRejectionLog(log *base.Log) *RejectionLog {
+	l := &RejectionLog{log: log, waiting: map[*loggedCircuit]bool{}}
+	l.alarm.Ring = l.check
+	return l
 }
 
 // A loggedCircuit compares what a circuit does with what the log says about it. It needs the lock
@@ -79,20 +64,18 @@ func (l *RejectionLog) note(circuit *loggedCircuit, rejection *Rejection, failur
 		circuit.rejection, circuit.failure = *rejection, failure
 	}
 	l.update(circuit, now)
-	l.plan(now)
+	l.alarm.RingBy(l.nextCheck())
 }
 
 // check runs at the end of a period, and writes what had to wait.
-func (l *RejectionLog) check() {
+func (l *RejectionLog) check(now base.Instant) base.Instant {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	now := base.Now()
-	l.timer = nil
 	l.beginPeriod(now)
 	for circuit := range l.waiting {
 		l.update(circuit, now)
 	}
-	l.plan(now)
+	return l.nextCheck()
 }
 
 // update logs or counts the change of one circuit, or lets it wait for a later period.
@@ -142,27 +125,14 @@ func (l *RejectionLog) beginPeriod(now base.Instant) {
 	l.linesLeft, l.periodUntil, l.begun, l.ended = maxRejectionLines, now.Add(rejectionPeriod), 0, 0
 }
 
-// plan sets the timer for check, if anything waits.
-func (l *RejectionLog) plan(now base.Instant) {
-	if l.timer == nil && len(l.waiting)+l.begun+l.ended > 0 && !l.background.IsStopped() {
-		l.timer = time.AfterFunc(l.periodUntil.Since(now), l.check)
+// nextCheck is the end of the period if anything waits for it, and otherwise Never.
+func (l *RejectionLog) nextCheck() base.Instant {
+	if len(l.waiting)+l.begun+l.ended == 0 {
+		return base.Never
 	}
+	return l.periodUntil
 }
 
 func (l *RejectionLog) add(level slog.Level, format string, arguments ...any) {
-	if len(l.lines) < base.MailboxSize && (len(l.lines) > 0 || l.background.Spawn(l.write)) {
-		l.lines = append(l.lines, logLine{level, "brama: " + fmt.Sprintf(format, arguments...)})
-	}
-}
-
-// write removes a line only when it is written, so that add starts no second goroutine.
-func (l *RejectionLog) write(context.Context) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for ; len(l.lines) > 0; l.lines = l.lines[1:] {
-		line := l.lines[0]
-		l.mu.Unlock()
-		l.log.Protect(func() { l.log.Logger().Log(context.Background(), line.level, line.text) })
-		l.mu.Lock()
-	}
+	l.log.WriteLater(level, fmt.Sprintf(format, arguments...))
 }

@@ -17,7 +17,7 @@ func endPeriod(g *Gate) {
 	l := g.env.RejectionLog
 	l.mu.Lock()
 	l.periodUntil, g.logged.quietUntil = 0, 0
-	l.timer.Reset(0)
+	l.alarm.RingBy(base.Now())
 	l.mu.Unlock()
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"math/rand/v2"
+	"sync"
 	"time"
 )
 
@@ -72,15 +73,18 @@ func (s Signal) Send() {
 // A Broadcast wakes all goroutines that wait now. Its owner's lock protects it.
 type Broadcast struct{ next chan struct{} }
 
-// Channel is closed by the next Send.
-func (b *Broadcast) Channel() <-chan struct{} {
+// Wait releases the owner's lock until the next Send, the end of ctx, or for d.
+func (b *Broadcast) Wait(ctx context.Context, d time.Duration, lock *sync.Mutex) {
 	if b.next == nil {
 		b.next = make(chan struct{})
 	}
-	return b.next
+	sent := b.next
+	lock.Unlock()
+	defer lock.Lock()
+	Sleep(ctx, d, sent)
 }
 
-// Send wakes the goroutines that have called Channel since the last Send.
+// Send wakes the goroutines that wait.
 func (b *Broadcast) Send() {
 	if b.next != nil {
 		close(b.next)

@@ -15,22 +15,24 @@ type Log struct {
 	chosen *slog.Logger // nil for the default of package slog.
 	// publicError gives an error the type that programs know, since a handler can inspect it.
 	publicError func(error) error
-	queue       *Mailbox[func()]
+	queue       Mailbox
 	isDirect    atomic.Bool
 
 	mu       sync.Mutex
 	warnedAt map[string]Instant
 }
 
-// NewLog returns a log that needs Run or WriteDirectly. logger can be nil.
-func NewLog(logger *slog.Logger, publicError func(error) error) *Log {
-	return &Log{chosen: logger, publicError: publicError, queue: NewMailbox[func()](), warnedAt: map[string]Instant{}}
+// NewLog returns a log whose goroutine comes from spawn. logger can be nil.
+func NewLog(logger *slog.Logger, publicError func(error) error, spawn Spawner) *Log {
+	l := &Log{chosen: logger, publicError: publicError, warnedAt: map[string]Instant{}}
+	l.queue.Spawn, l.queue.OnLoss = spawn, func() { l.Logger().Warn("brama: the log is too slow, and lacks messages") }
+	return l
 }
 
 // Logger returns the program's logger. Its handler runs in the goroutine of the caller.
 func (l *Log) Logger() *slog.Logger { return cmp.Or(l.chosen, slog.Default()) }
 
-// Write hands the message to the goroutine of Run. A handler is code of the program, so no report
+// Write hands the message to a goroutine. A handler is code of the program, so no report
 // may wait for it.
 func (l *Log) Write(level slog.Level, message string, attributes ...any) {
 	for index, attribute := range attributes {
@@ -47,12 +49,12 @@ func (l *Log) Write(level slog.Level, message string, attributes ...any) {
 	}
 }
 
-// Run writes the messages until ctx ends.
-func (l *Log) Run(ctx context.Context) {
-	l.queue.Drain(ctx, func(write func()) { write() }, func() { l.Logger().Warn("brama: the log is too slow, and lacks messages") })
+// WriteLater runs no code of the program in this goroutine, so a lock may be held.
+func (l *Log) WriteLater(level slog.Level, message string) {
+	l.queue.Put(func() { l.Protect(func() { l.Logger().Log(context.Background(), level, "brama: "+message) }) })
 }
 
-// WriteDirectly makes each later caller write its own message, for a client without goroutines.
+// WriteDirectly makes later calls of Write synchronous, for a standalone or closed client.
 func (l *Log) WriteDirectly() { l.isDirect.Store(true) }
 
 // Warn logs each message at most once in ten seconds, and else at the level debug. No lock may be

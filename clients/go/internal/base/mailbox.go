@@ -5,45 +5,47 @@ import (
 	"sync"
 )
 
-const MailboxSize = 10_000
+const mailboxSize = 10_000
 
-// A Mailbox takes values from holders of locks, and hands them to one goroutine in order.
-type Mailbox[T any] struct {
-	wake Signal
+// A Spawner runs work in a goroutine. It returns false, and runs nothing, if its owner is closed.
+type Spawner func(work func(context.Context)) bool
 
-	mu     sync.Mutex
-	values []T
-	full   bool
+// A Mailbox runs code of the program in order, on behalf of goroutines that hold a lock or must not
+// block. It has a goroutine only while tasks are waiting.
+type Mailbox struct {
+	Spawn Spawner
+	// OnLoss runs in the place of tasks that were dropped.
+	OnLoss func()
+
+	mu                 sync.Mutex
+	tasks              []func()
+	isFull, isDraining bool
 }
 
-// NewMailbox returns an empty mailbox.
-func NewMailbox[T any]() *Mailbox[T] { return &Mailbox[T]{wake: NewSignal()} }
-
-// Put never blocks. It drops the value if MailboxSize values wait.
-func (m *Mailbox[T]) Put(value T) {
+// Put never blocks. It drops the task if too many are waiting, or if Spawn refuses.
+func (m *Mailbox) Put(task func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.full = len(m.values) >= MailboxSize; !m.full {
-		m.values = append(m.values, value)
+	if m.isDraining = m.isDraining || m.Spawn(m.drain); m.isDraining {
+		if m.isFull = len(m.tasks) >= mailboxSize; !m.isFull {
+			m.tasks = append(m.tasks, task)
+		}
 	}
-	m.wake.Send()
 }
 
-// Drain calls handle for each value, and onLoss where values are missing. After the end of ctx it
-// handles those that are there.
-func (m *Mailbox[T]) Drain(ctx context.Context, handle func(T), onLoss func()) {
-	for last := false; !last; {
-		Sleep(ctx, Forever, m.wake)
-		last = ctx.Err() != nil
+func (m *Mailbox) drain(context.Context) {
+	for {
 		m.mu.Lock()
-		values, full := m.values, m.full
-		m.values, m.full = nil, false
-		m.mu.Unlock()
-		for _, value := range values {
-			handle(value)
+		tasks, isFull := m.tasks, m.isFull
+		m.tasks, m.isFull, m.isDraining = nil, false, len(tasks) > 0
+		if m.mu.Unlock(); len(tasks) == 0 {
+			return
 		}
-		if full {
-			onLoss()
+		if isFull {
+			tasks = append(tasks, m.OnLoss)
+		}
+		for _, task := range tasks {
+			task()
 		}
 	}
 }

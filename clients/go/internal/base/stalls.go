@@ -23,7 +23,7 @@ type Stalls struct {
 	lastPause atomic.Pointer[Pause]
 
 	mu    sync.Mutex
-	timer *time.Timer
+	alarm Alarm
 }
 
 // A Pause is a time in which the process did not run. Each has an address of its own.
@@ -35,33 +35,25 @@ func (m *Stalls) Start() {
 	if Now() < ClockOrigin {
 		return
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
 	m.lastTick.Store(int64(Now()))
-	m.timer = time.AfterFunc(tickInterval, func() {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		if m.timer != nil {
-			m.tick(Now())
-			m.timer.Reset(tickInterval)
-		}
-	})
+	m.alarm.Ring = m.tick
+	m.alarm.RingBy(Now().Add(tickInterval))
 }
 
 // Stop ends the measurement. The sum so far stays.
 func (m *Stalls) Stop() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.timer != nil {
-		m.timer.Stop()
-		m.timer = nil
-		m.lastTick.Store(0)
-	}
+	m.lastTick.Store(0)
 }
 
-// tick needs the lock.
-func (m *Stalls) tick(now Instant) {
-	if last := Instant(m.lastTick.Load()); last != 0 && now > last {
+// tick returns the time of the next tick.
+func (m *Stalls) tick(now Instant) Instant {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if last := Instant(m.lastTick.Load()); last == 0 {
+		return Never
+	} else if now > last {
 		gap := now.Since(last)
 		if gap >= shortestStall {
 			m.total.Add(int64(gap))
@@ -71,14 +63,13 @@ func (m *Stalls) tick(now Instant) {
 		}
 		m.lastTick.Store(int64(now))
 	}
+	return now.Add(tickInterval)
 }
 
 // Before is the sum of all stalls so far. After a stall, a call can run before the next tick.
 func (m *Stalls) Before(now Instant) time.Duration {
 	if last := Instant(m.lastTick.Load()); last != 0 && now.Since(last) >= shortestStall {
-		m.mu.Lock()
 		m.tick(now)
-		m.mu.Unlock()
 	}
 	return time.Duration(m.total.Load())
 }

@@ -78,3 +78,13 @@ func TestTheLastTextIsCleanedLikeAReason(t *testing.T) {
 		equal(t, last.Cleaned(), PublicReason(text))
 	}
 }
+
+func TestALazyReasonSaysWhatTheErrorSaidInItsCall(t *testing.T) {
+	rules := Classifier{Settings: &base.Settings{HidesTexts: true}}
+	card, request := &CardError{value, 402, "expired_card"}, &url.Error{Op: "Get", Err: syscall.ECONNRESET}
+	ofCard, ofRequest := failureOf(rules, card), failureOf(rules, request)
+	*card, request.Err = CardError{value, 500, "changed"}, io.EOF
+	equal(t, ofCard.Reason+ofRequest.Reason, "")
+	equal(t, typeless.Replace(ofCard.ReportedReason()), "CardError: HTTP status 402, expired_card")
+	equal(t, ofRequest.ReportedReason(), "url.Error: ECONNRESET")
+}

@@ -59,41 +59,30 @@ func (u *Unseen) get(t reflect.Type) *resultType {
 	return known.(*resultType)
 }
 
-// CheckedTypes are the first result types of one circuit. They save the look-up in the map.
-type CheckedTypes [4]atomic.Pointer[resultType]
+// A FirstType remembers the first result type of a circuit. Most circuits have no other, so this
+// saves them the look-up in the map.
+type FirstType struct{ known atomic.Pointer[resultType] }
 
-func (c *CheckedTypes) find(t reflect.Type) *resultType {
-	for index := range c {
-		if known := c[index].Load(); known != nil && known.of == t {
-			return known
-		}
+func (u *Unseen) find(first *FirstType, t reflect.Type) *resultType {
+	known := first.known.Load()
+	if known == nil {
+		first.known.Store(u.get(t))
+	} else if known.of == t {
+		return known
 	}
-	return nil
+	return u.get(t)
 }
 
-// IsHarmless reports whether the circuit knows that each result of this type is a plain success.
-func (c *CheckedTypes) IsHarmless(t reflect.Type) bool {
-	known := c.find(t)
-	return known != nil && known.response == nil && known.warning != queryWarning && !known.canWarn.Load()
-}
-
-func (c *CheckedTypes) add(t *resultType) {
-	for index := range c {
-		if c[index].Load() == nil {
-			c[index].Store(t)
-			return
-		}
-	}
+// IsHarmless reports whether each result of this type is a plain success.
+func (u *Unseen) IsHarmless(first *FirstType, t reflect.Type) bool {
+	known := u.find(first, t)
+	return known.response == nil && known.warning != queryWarning && !known.canWarn.Load()
 }
 
 // Check returns the result as a response, or says that it is a query that has not run. It warns
-// once for each type that hides work. checked belongs to the circuit.
-func (u *Unseen) Check(circuit base.Name, checked *CheckedTypes, result any) (response *http.Response, isUnrun bool) {
-	t := checked.find(reflect.TypeOf(result))
-	if t == nil {
-		t = u.get(reflect.TypeOf(result))
-		checked.add(t)
-	}
+// once for each type that hides work. first belongs to the circuit.
+func (u *Unseen) Check(circuit base.Name, first *FirstType, result any) (response *http.Response, isUnrun bool) {
+	t := u.find(first, reflect.TypeOf(result))
 	if t.response != nil {
 		return t.response(result), false
 	}

@@ -86,8 +86,8 @@ func (rt *Runtime) noteConnectivity(w *watcher, online bool) {
 	if rt.onConnectivity == nil {
 		return
 	}
-	rt.mu.Lock()
-	defer rt.mu.Unlock()
+	rt.connecting.Lock()
+	defer rt.connecting.Unlock()
 	if rt.offlineWatchers[w] = true; online {
 		delete(rt.offlineWatchers, w)
 	}

@@ -39,9 +39,20 @@ func (rt *Runtime) retry(ctx context.Context, repeatable bool, attempt func(tran
 	}
 }
 
-// Call makes a request of the general API.
-func (rt *Runtime) Call(ctx context.Context, r transport.Request, answer any) error {
-	return rt.retry(ctx, r.Repeatable, func(node transport.Node) *transport.Error {
+// Call makes a request of the general API about a circuit. It first makes sure that the cluster has
+// the circuit, and all outcomes so far.
+func (rt *Runtime) Call(ctx context.Context, g *admission.Gate, r transport.Request, answer any) error {
+	ctx, cancel := rt.Limit(ctx)
+	defer cancel()
+	if entry := g.Wanted(); entry.Tag == "" && entry.Register != nil {
+		if err := rt.SyncView(ctx, g.Wanted); err != nil {
+			return err
+		}
+	}
+	if err := rt.reporter.flush(ctx); err != nil && err != base.ErrDropped {
+		return err
+	}
+	err := rt.retry(ctx, r.Repeatable, func(node transport.Node) *transport.Error {
 		if !r.Repeatable {
 			return rt.network.Exchange(ctx, node, r, answer)
 		}
@@ -49,6 +60,11 @@ func (rt *Runtime) Call(ctx context.Context, r transport.Request, answer any) er
 		defer cancel()
 		return rt.network.Exchange(attempt, node, r, answer)
 	})
+	if err == nil && r.Method == http.MethodPost {
+		// The next call must see the command. If this fails, the stream brings the view.
+		_ = rt.SyncView(ctx, g.Wanted)
+	}
+	return err
 }
 
 // SyncView sends the entry of one circuit until a node answers, and applies the view. The error can
@@ -67,19 +83,6 @@ func (rt *Runtime) SyncView(ctx context.Context, entry func() base.WantedCircuit
 		return err
 	}
 	return refused
-}
-
-// Prepare makes sure that the circuit is registered, and that the cluster has the outcomes so far.
-func (rt *Runtime) Prepare(ctx context.Context, g *admission.Gate) error {
-	if entry := g.Wanted(); entry.Tag == "" && entry.Register != nil {
-		if err := rt.SyncView(ctx, g.Wanted); err != nil {
-			return err
-		}
-	}
-	if err := rt.reporter.flush(ctx); err != base.ErrDropped {
-		return err
-	}
-	return nil
 }
 
 // Flush returns the unused permits, and waits until the cluster has acknowledged all outcomes. ctx

@@ -93,7 +93,7 @@ func (w *watcher) replace(ctx context.Context, current *feed) *replacement {
 		defer close(r.opened)
 		if next := w.openNext(ctx, current); next != nil {
 			r.opened <- next
-			current.EndAt(0)
+			current.End()
 		}
 	}()
 	return r

@@ -121,10 +121,7 @@ func (r *reporter) flush(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return fmt.Errorf("brama: the cluster has not acknowledged all outcomes: %w", context.Cause(ctx))
 		}
-		progress := r.progress.Channel()
-		r.mu.Unlock()
-		base.Sleep(ctx, base.Forever, progress)
-		r.mu.Lock()
+		r.progress.Wait(ctx, base.Forever, &r.mu)
 	}
 	if r.dropped.Load() != dropped {
 		return base.ErrDropped

@@ -7,6 +7,7 @@ package session
 import (
 	"cmp"
 	"context"
+	"log/slog"
 	"maps"
 	"os"
 	"slices"
@@ -22,7 +23,9 @@ import (
 // Options are what a runtime needs from its client.
 type Options struct {
 	Settings *base.Settings
-	Log      *base.Log
+	// Logger can be nil. PublicError gives an error the type that its handler may inspect.
+	Logger      *slog.Logger
+	PublicError func(error) error
 	// Endpoints are in the order of a round. A standalone client has none.
 	Endpoints   []transport.Endpoint
 	Credentials transport.Credentials
@@ -75,6 +78,9 @@ type Runtime struct {
 	mu         sync.RWMutex
 	gates      map[base.Name]*admission.Gate
 	goroutines int
+
+	// connecting puts the calls of onConnectivity in order.
+	connecting sync.Mutex
 	// What onConnectivity was told last, or nil.
 	online          *bool
 	offlineWatchers map[*watcher]bool
@@ -84,7 +90,7 @@ type Runtime struct {
 func NewRuntime(options Options) *Runtime {
 	host, _ := os.Hostname() // The name is only for people.
 	rt := &Runtime{
-		settings: options.Settings, log: options.Log, onConnectivity: options.OnConnectivity,
+		settings: options.Settings, onConnectivity: options.OnConnectivity,
 		info: base.ClientInfo{
 			Instance: base.RandomID(), Service: cmp.Or(options.Service, "go"), Host: cmp.Or(host, "unknown"),
 			Version: "go/" + options.Version, PID: os.Getpid(),
@@ -93,6 +99,7 @@ func NewRuntime(options Options) *Runtime {
 		requesting: make(chan struct{}, transport.MaxRequests), done: make(chan struct{}),
 		gates: map[base.Name]*admission.Gate{}, offlineWatchers: map[*watcher]bool{},
 	}
+	rt.log = base.NewLog(options.Logger, options.PublicError, rt.Spawn)
 	rt.network = transport.NewHTTP(transport.HTTPOptions{
 		Nodes: rt.nodes, Credentials: options.Credentials, Log: rt.log, UserAgent: "brama-go/" + options.Version,
 		Redact: outcome.PublicReason, OnAttempt: rt.noteAttempt,
@@ -100,7 +107,7 @@ func NewRuntime(options Options) *Runtime {
 	rt.router, rt.reporter, rt.requester = transport.NewRouter(rt.network, rt.BusyNodeDelay), newReporter(rt), newRequester(rt)
 	rt.environment = admission.Environment{
 		Settings: rt.settings, Stalls: &rt.stalls, Cluster: rt, Reporter: rt.reporter, Requester: rt.requester,
-		RejectionLog: admission.NewRejectionLog(rt.log, rt), Alone: &rt.alone, NewError: options.NewError,
+		RejectionLog: admission.NewRejectionLog(rt.log), Alone: &rt.alone, NewError: options.NewError,
 	}
 	rt.ctx, rt.stop = context.WithCancelCause(context.Background())
 	rt.cluster.Store(new(string))
@@ -115,7 +122,6 @@ func NewRuntime(options Options) *Runtime {
 func (rt *Runtime) Start() {
 	rt.stalls.Start()
 	if !rt.settings.Standalone {
-		rt.Spawn(rt.log.Run)
 		rt.Spawn(rt.reporter.run)
 		rt.Spawn(rt.requester.run)
 	}
@@ -129,8 +135,8 @@ func (rt *Runtime) becomeAlone() {
 // IsAlone reports whether the client is standalone or closed.
 func (rt *Runtime) IsAlone() bool { return rt.alone.Load() }
 
-// IsStopped reports whether ShutDown was called.
-func (rt *Runtime) IsStopped() bool { return rt.ctx.Err() != nil }
+// Log writes to the program's logger.
+func (rt *Runtime) Log() *base.Log { return rt.log }
 
 // Life ends with ShutDown.
 func (rt *Runtime) Life() context.Context { return rt.ctx }
@@ -267,8 +273,8 @@ func (rt *Runtime) watch(g *admission.Gate, offlineAt base.Instant) {
 	rt.watchers = append(rt.watchers, w)
 	rt.Spawn(func(context.Context) {
 		w.run(life)
-		rt.mu.Lock()
-		defer rt.mu.Unlock()
+		rt.connecting.Lock()
+		defer rt.connecting.Unlock()
 		delete(rt.offlineWatchers, w)
 	})
 	rt.Spawn(func(context.Context) { w.search.run(life) })

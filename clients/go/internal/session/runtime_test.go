@@ -15,7 +15,7 @@ import (
 func unwatched() (*Runtime, *admission.Gate) {
 	rt := NewRuntime(Options{
 		Settings: &base.Settings{OnUnreachable: base.UnreachableLocal, ReportInterval: time.Minute},
-		Log:      base.NewLog(silent, func(err error) error { return err }),
+		Logger:   silent, PublicError: func(err error) error { return err },
 		NewError: func(admission.Rejection) error { return errBoom },
 	})
 	declared := admission.Registration{OfflineRules: func(defaults admission.OfflineRules) admission.OfflineRules { return defaults }}

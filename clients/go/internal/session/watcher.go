@@ -126,7 +126,7 @@ func (w *watcher) follow(ctx context.Context, s *feed) (*feed, *transport.Error)
 		switch {
 		case w.notePause(now) || (cluster != nil && cluster != rt.cluster.Load()):
 			return nil, nil
-		case s.HasEnded(now):
+		case s.HasEnded():
 			return replacing.take(), nil
 		case err != nil:
 			rt.noteAttempt(ctx, s.Node, now, err)

@@ -91,20 +91,3 @@ func (n *HTTP) Close() {
 
 // close has no error: nothing that is written matters any more.
 func (c *connection) close() { _ = c.socket.Close() }
-
-// closeWith closes the connection when ctx ends. release ends that, and reports whether the
-// connection is still open. It must be called once.
-func (c *connection) closeWith(ctx context.Context) (release func() bool) {
-	closed := make(chan struct{})
-	stop := context.AfterFunc(ctx, func() {
-		c.close()
-		close(closed)
-	})
-	return func() bool {
-		if stop() {
-			return true
-		}
-		<-closed
-		return false
-	}
-}

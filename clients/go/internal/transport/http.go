@@ -67,24 +67,22 @@ func (n *HTTP) Exchange(ctx context.Context, node Node, r Request, answer any) (
 		if err == nil || err.Status != 0 || ctx.Err() != nil {
 			return err
 		}
-		if second := n.exchangeAnew(ctx, node, r, answer); second == nil || second.MaybeApplied() {
+		if second := n.exchangeOn(ctx, nil, node, r, answer); second == nil || second.MaybeApplied() {
 			return second
 		}
 		return err
 	}
-	return n.exchangeAnew(ctx, node, r, answer)
+	return n.exchangeOn(ctx, nil, node, r, answer)
 }
 
-func (n *HTTP) exchangeAnew(ctx context.Context, node Node, r Request, answer any) *Error {
-	conn, err := n.dial(ctx, node)
-	if err != nil {
-		return err
+// exchangeOn makes a new connection if conn is nil.
+func (n *HTTP) exchangeOn(ctx context.Context, conn *connection, node Node, r Request, answer any) (failed *Error) {
+	if conn == nil {
+		if conn, failed = n.dial(ctx, node); failed != nil {
+			return failed
+		}
 	}
-	return n.exchangeOn(ctx, conn, node, r, answer)
-}
-
-func (n *HTTP) exchangeOn(ctx context.Context, conn *connection, node Node, r Request, answer any) *Error {
-	release := conn.closeWith(ctx)
+	release := context.AfterFunc(ctx, conn.close)
 	response, err := n.send(conn, node, r)
 	var body []byte
 	if err == nil {

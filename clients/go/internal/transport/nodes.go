@@ -54,7 +54,11 @@ type nodeEntry struct {
 func NewNodes(endpoints []Endpoint) *Nodes {
 	n := &Nodes{}
 	for _, e := range endpoints {
-		n.add(e)
+		entry := &nodeEntry{Endpoint: e, sockets: []string{e.Address}, downAt: map[string]base.Instant{}}
+		if _, err := netip.ParseAddr(e.Host); err != nil {
+			entry.sockets[0], entry.isName, entry.stale = "", true, true
+		}
+		n.entries = append(n.entries, entry)
 	}
 	return n
 }
@@ -62,14 +66,6 @@ func NewNodes(endpoints []Endpoint) *Nodes {
 // AreUnreachable reports whether the latest attempt on each node was refused or reset, or has found
 // no address.
 func (n *Nodes) AreUnreachable() bool { return n.unreachable.Load() }
-
-func (n *Nodes) add(e Endpoint) {
-	entry := &nodeEntry{Endpoint: e, sockets: []string{e.Address}, downAt: map[string]base.Instant{}}
-	if _, err := netip.ParseAddr(e.Host); err != nil {
-		entry.sockets[0], entry.isName, entry.stale = "", true, true
-	}
-	n.entries = append(n.entries, entry)
-}
 
 // indexOf needs no lock, because the list of entries does not change after the start.
 func (n *Nodes) indexOf(at Node) int {
@@ -214,9 +210,6 @@ func (n *Nodes) AwaitAllDown(ctx context.Context, since base.Instant) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for ctx.Err() == nil && !n.allDownSince(since) {
-		changed := n.changes.Channel()
-		n.mu.Unlock()
-		base.Sleep(ctx, base.Forever, changed)
-		n.mu.Lock()
+		n.changes.Wait(ctx, base.Forever, &n.mu)
 	}
 }

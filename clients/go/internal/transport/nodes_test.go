@@ -47,7 +47,7 @@ func TestARoundReachesEachCurrentAddressOfAName(t *testing.T) {
 	// A route alone connects to nothing.
 	network := NewHTTP(HTTPOptions{
 		Nodes: NewNodes([]Endpoint{{Host: "brama.test.", Address: "brama.test.:1"}, {Host: "127.0.0.9", Address: "127.0.0.9:2"}}),
-		Log:   base.NewLog(silent, func(err error) error { return err }),
+		Log:   base.NewLog(silent, func(err error) error { return err }, nil),
 	})
 	route := NewRouter(network, func() time.Duration { return 0 }).ForRequest()
 	reaches := func(expected ...string) func() bool {

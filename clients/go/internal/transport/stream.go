@@ -7,7 +7,7 @@ import (
 	"context"
 	"io"
 	"net/http"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"brama.example/brama.git/clients/go/internal/base"
@@ -15,14 +15,12 @@ import (
 
 // A Stream reads server-sent events from a connection of its own.
 type Stream struct {
-	network *HTTP
-	Node    Node
-	conn    *connection
-	release func() bool
-	lines   *bufio.Scanner
-
-	mu               sync.Mutex
-	silentAt, endsAt base.Instant
+	network  *HTTP
+	Node     Node
+	conn     *connection
+	release  func() bool
+	lines    *bufio.Scanner
+	hasEnded atomic.Bool
 }
 
 // OpenStream waits for the head of the response for at most timeout. The stream ends with ctx.
@@ -35,8 +33,8 @@ func (n *HTTP) OpenStream(
 	if refused != nil {
 		return nil, refused
 	}
-	s := &Stream{network: n, Node: node, conn: conn, release: conn.closeWith(ctx), endsAt: base.Never}
-	s.setDeadline(&s.silentAt, base.Now().Add(timeout))
+	s := &Stream{network: n, Node: node, conn: conn, release: context.AfterFunc(ctx, conn.close)}
+	s.setTimeout(timeout)
 	response, err := n.send(conn, node, Request{Method: method, Path: path, Body: body})
 	if err != nil {
 		s.Close()
@@ -54,7 +52,7 @@ func (n *HTTP) OpenStream(
 
 // Next is the data of the next event. It fails if none has come at silentAt.
 func (s *Stream) Next(silentAt base.Instant) ([]byte, *Error) {
-	s.setDeadline(&s.silentAt, silentAt)
+	s.setTimeout(silentAt.Since(base.Now()))
 	var data []byte
 	isProblem := false
 	for s.lines.Scan() {
@@ -73,23 +71,17 @@ func (s *Stream) Next(silentAt base.Instant) ([]byte, *Error) {
 	return nil, Broken(s.Node, cmp.Or(s.lines.Err(), io.EOF))
 }
 
-// EndAt makes Next fail from that time on. Any goroutine can call it.
-func (s *Stream) EndAt(at base.Instant) { s.setDeadline(&s.endsAt, at) }
-
-// HasEnded reports whether the time of EndAt has come.
-func (s *Stream) HasEnded(now base.Instant) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return now >= s.endsAt
+// End makes Next fail. Any goroutine can call it.
+func (s *Stream) End() {
+	s.hasEnded.Store(true)
+	s.conn.close()
 }
 
-func (s *Stream) setDeadline(field *base.Instant, at base.Instant) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	*field = at
-	// This fails only for a closed connection, and then so does the next read.
-	_ = s.conn.SetDeadline(time.Now().Add(min(s.silentAt, s.endsAt).Since(base.Now())))
-}
+// HasEnded reports whether End was called.
+func (s *Stream) HasEnded() bool { return s.hasEnded.Load() }
+
+// setTimeout can fail only for a closed connection, and then so does the next read.
+func (s *Stream) setTimeout(d time.Duration) { _ = s.conn.SetDeadline(time.Now().Add(d)) }
 
 // Close closes the connection. It must be called once.
 func (s *Stream) Close() {
