@@ -154,40 +154,34 @@ func (c *Call) Item() {
 // A timeout is ignored if the wait of Allow has taken over a tenth of the call's time, or if that
 // wait and the stalls of the process have taken over half of it.
 func (c *Call) Done(err error) {
-	if circuit := c.circuit; circuit == nil {
+	if c.circuit == nil {
 		return
-	} else if err != nil || circuit.classifier.IsExcluded != nil || circuit.classifier.IsSuccessful != nil {
-		c.end(c.classify(err, nil))
-	} else if c.limit != nil {
-		c.end(outcome.Outcome{Kind: outcome.Succeeded})
-	} else {
-		// This saves most calls a copy of their outcome.
-		c.circuit = nil
-		circuit.afterCall(c.ctx, circuit.gate.End(&c.ticket, outcome.Outcome{Kind: outcome.Succeeded}), c.ticket.AdmittedAt, nil)
 	}
+	o := outcome.Outcome{Kind: outcome.Succeeded}
+	if rules := &c.circuit.classifier; err != nil || rules.IsExcluded != nil || rules.IsSuccessful != nil {
+		o = rules.Classify(c.ctx, err, c.asEnded(nil))
+	}
+	c.end(&o)
 }
 
-// classify also takes the response of a Transport for which err stands, or nil.
-func (c *Call) classify(err error, response *http.Response) outcome.Outcome {
+// asEnded takes the response for which the call's error stands, or nil.
+func (c *Call) asEnded(response *http.Response) outcome.EndedCall {
 	g := c.circuit.gate
-	return c.circuit.classifier.Classify(c.ctx, err, outcome.EndedCall{
-		AdmittedAt: c.ticket.AdmittedAt, SawSuccess: g.SawSuccess(&c.ticket), ReportsLoad: g.ReportsLoad(),
-		Response: response,
-	})
+	return outcome.EndedCall{AdmittedAt: c.ticket.AdmittedAt, SawSuccess: g.SawSuccess(&c.ticket), ReportsLoad: g.ReportsLoad(), Response: response}
 }
 
 // Ignore ends the call as neither a success nor a failure. A probe returns its permit.
 func (c *Call) Ignore() {
-	c.end(outcome.Outcome{Kind: outcome.Ignored, Cancelled: c.ticket.IsProbe() && outcome.IsCancelled(c.ctx)})
+	c.end(&outcome.Outcome{Kind: outcome.Ignored, Cancelled: c.ticket.IsProbe() && outcome.IsCancelled(c.ctx)})
 }
 
 func (c *Call) failIfRunning() {
 	if c.circuit != nil {
-		c.end(outcome.Outcome{Kind: outcome.Failed, Reason: "the call has panicked", Class: "panic"})
+		c.end(&outcome.Outcome{Kind: outcome.Failed, Reason: "the call has panicked", Class: "panic"})
 	}
 }
 
-func (c *Call) end(o outcome.Outcome) {
+func (c *Call) end(o *outcome.Outcome) {
 	circuit := c.circuit
 	if circuit == nil {
 		return

@@ -50,7 +50,7 @@ func (s *timeouts) expire(now base.Instant) base.Instant {
 			continue
 		}
 		if s.remove(l); !outcome.IsCancelled(l.ctx) {
-			l.count(&l.ticket, l.timedOut())
+			l.count(&l.ticket, new(l.timedOut()))
 		}
 		if l.isWait {
 			go l.abort(ErrStreamTimeout) // Closing a body can block.
@@ -158,21 +158,21 @@ func (l *callLimit) timedOut() outcome.Outcome {
 }
 
 // count needs the lock.
-func (l *callLimit) count(t *admission.Ticket, o outcome.Outcome) {
+func (l *callLimit) count(t *admission.Ticket, o *outcome.Outcome) {
 	if !l.isCounted {
 		l.isCounted, l.counted = true, l.circuit.gate.End(t, o)
 	}
 }
 
 // end returns as what the call has counted.
-func (l *callLimit) end(t *admission.Ticket, o outcome.Outcome) outcome.Kind {
+func (l *callLimit) end(t *admission.Ticket, o *outcome.Outcome) outcome.Kind {
 	if !l.hasBody {
 		defer l.cancel()
 	}
 	l.circuit.shared.timeouts.mu.Lock()
 	defer l.circuit.shared.timeouts.mu.Unlock()
 	if !l.isInTime(!l.hasBody) && !outcome.IsCancelled(l.ctx) {
-		o = l.timedOut()
+		*o = l.timedOut()
 	}
 	l.count(t, o)
 	return l.counted

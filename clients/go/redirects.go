@@ -52,7 +52,7 @@ func (c *Call) noteRedirect(request *http.Request, response *http.Response) {
 		if !c.ticket.IsProbe() {
 			passed.ticket = new(c.ticket)
 		}
-		c.end(outcome.Outcome{Kind: outcome.Ignored, IsUnrun: passed.ticket == nil})
+		c.end(&outcome.Outcome{Kind: outcome.Ignored, IsUnrun: passed.ticket == nil})
 	}
 	response.Request = request.WithContext(context.WithValue(request.Context(), redirectKey{}, passed))
 }

@@ -15,7 +15,7 @@ func (c *Call) endWithResult(result any) {
 	circuit := c.circuit
 	response, isUnrun := circuit.client.unseen.Check(circuit.gate.Name(), &circuit.shared.results, result)
 	if isUnrun {
-		c.end(outcome.Outcome{Kind: outcome.Ignored, IsUnrun: true})
+		c.end(&outcome.Outcome{Kind: outcome.Ignored, IsUnrun: true})
 	} else if response != nil {
 		// A library that wraps the response has mostly read its body. One in memory cannot fail.
 		hasBody := result == any(response) && reflect.TypeOf(response.Body) != memoryBody && c.expectBody(response)
@@ -28,7 +28,7 @@ func (c *Call) endWithResult(result any) {
 
 // judge ends the call if the response is a failure. isFailure is the program's rule, or nil.
 func (c *Call) judge(response *http.Response, isFailure func(*http.Response) bool) {
-	status, g := response.StatusCode, c.circuit.gate
+	status, g, rules := response.StatusCode, c.circuit.gate, &c.circuit.classifier
 	var failed bool
 	if isFailure != nil {
 		failed = isFailure(response)
@@ -37,17 +37,17 @@ func (c *Call) judge(response *http.Response, isFailure func(*http.Response) boo
 	}
 	switch {
 	case outcome.IsRejectionByProxy(response):
-		c.end(outcome.Outcome{Kind: outcome.Ignored})
+		c.end(&outcome.Outcome{Kind: outcome.Ignored})
 	case failed:
-		o := c.classify(&Failure{Err: &StatusError{status}, RetryAfter: outcome.RetryAfter(response.Header)}, response)
+		o := rules.Classify(c.ctx, &Failure{Err: &StatusError{status}, RetryAfter: outcome.RetryAfter(response.Header)}, c.asEnded(response))
 		if o.IsClientError(false) {
 			o.Facts = nil // They would spare what the program's own rule has made a failure.
 		}
-		c.end(o)
+		c.end(&o)
 	case isFailure != nil || status < 400:
 	case (outcome.IsQuotaRefusal(response) && g.ReportsLoad()) || g.CountsClass(strconv.Itoa(status)):
 		// Only the facts have the time to retry, so that HonorRetryAfter does not act on it.
-		c.end(c.classify(&Failure{Err: &StatusError{status}}, response))
+		c.end(new(rules.Classify(c.ctx, &Failure{Err: &StatusError{status}}, c.asEnded(response))))
 	default:
 		c.ticket.ClientError = status
 	}

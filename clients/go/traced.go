@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"sync/atomic"
-	"time"
 
 	"brama.example/brama.git/clients/go/internal/outcome"
 )
@@ -43,7 +42,6 @@ func (r *tracedRequest) isOwnFault(ctx context.Context, err error, sawSuccess bo
 	// net/http finds some mistakes while it writes, and closes the connection. It then returns
 	// the error of its writer or that of its reader, whichever it sees first.
 	hidesMistake := r.invalid.Load() && errors.Is(err, net.ErrClosed)
-	deadline, hasDeadline := ctx.Deadline()
-	hasEnded := ctx.Err() != nil || (hasDeadline && time.Until(deadline) <= 0)
+	hasEnded := ctx.Err() != nil || outcome.HasExpired(ctx)
 	return r.uploadFailed.Load() || hidesMistake || (r.queued.Load() && hasEnded && sawSuccess)
 }

@@ -96,6 +96,12 @@ func (g *Gate) Admit(ctx context.Context, t *Ticket, timeout time.Duration) erro
 		g.activateWithoutLock()
 		return g.fastRejection.Load().(error)
 	}
+	return g.admitWithLock(ctx, t, outer, timeout)
+}
+
+// admitWithLock is a function of its own, because its defers would slow the fast paths of Admit.
+func (g *Gate) admitWithLock(ctx context.Context, t *Ticket, outer *outerCall, timeout time.Duration) error {
+	now := t.askedAt
 	call := newCaller(ctx, timeout, g.env.Settings.AcquireTimeout, outer, now)
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -47,12 +47,12 @@ func TestOnlyEightOverdueSiblingsPassBesideAHangingProbe(t *testing.T) {
 			if g.Admit(ctx, &outer, 0) != nil {
 				return nil
 			}
-			defer g.End(&outer, outcome.Outcome{Kind: outcome.Ignored})
+			defer g.End(&outer, &outcome.Outcome{Kind: outcome.Ignored})
 			passed.Add(1)
 			var inner Ticket
 			err := g.Admit(context.WithoutCancel(outer.Context(ctx)), &inner, 0)
 			if err == nil {
-				g.End(&inner, outcome.Outcome{Kind: outcome.Succeeded})
+				g.End(&inner, &outcome.Outcome{Kind: outcome.Succeeded})
 			}
 			return err
 		}

@@ -132,7 +132,7 @@ func TestTheBackoffOfABreakerEndsWithItsProbe(t *testing.T) {
 			equal(t, g.ReadyIn(), 0)
 			// A second call is rejected while the probe runs. The backoff is its time to retry.
 			equal(t, refused(t, background, g).Retry.pause, g.ReadyIn())
-			time.AfterFunc(time.Millisecond, func() { g.End(probe, outcome.Outcome{Kind: end}) })
+			time.AfterFunc(time.Millisecond, func() { g.End(probe, &outcome.Outcome{Kind: end}) })
 			equal(t, waited(t, g), time.Millisecond+expected)
 		})
 	}

@@ -17,12 +17,12 @@ import (
 // through countResult.
 
 // End counts the end of a call, and returns the outcome that was counted. That is Ignored if the
-// policy ignores the class, or if lost time excuses a timeout.
-func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
+// policy ignores the class, or if lost time excuses a timeout. It can change o.
+func (g *Gate) End(t *Ticket, o *outcome.Outcome) outcome.Kind {
 	var now base.Instant
 	var stalled time.Duration
 	if o.IsUnrun {
-		o = g.reviewUnrun(t, o)
+		g.reviewUnrun(t, o)
 	}
 	// Only calls that can become slow and timeouts need the clock here.
 	if t.timer.serial != 0 || o.Class == outcome.ClassTimeout {
@@ -30,7 +30,7 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 		stalled = g.env.Stalls.Before(now)
 	}
 	if o.Class == outcome.ClassTimeout && t.hasLostTime(now, stalled) {
-		o = outcome.Outcome{Kind: outcome.Ignored, Cancelled: o.Cancelled}
+		*o = outcome.Outcome{Kind: outcome.Ignored, Cancelled: o.Cancelled}
 	} else if o.Kind == outcome.Failed && g.load.isCounted() {
 		o.AddDuration(t.AdmittedAt)
 	}
@@ -47,20 +47,20 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	}
 	hasItem := t.HasItem()
 	if !hasItem {
-		g.unanswered.OnEnd(&o, t.AdmittedAt)
+		g.unanswered.OnEnd(o, t.AdmittedAt)
 	} else if o.WasSlow = t.stream.wasSlow; o.Cancelled {
 		// Leaving a stream does not count as a failure, even after the drop limit.
 		o.Kind, o.Failure = outcome.Ignored, outcome.Failure{}
 	}
 	if t.cohort != nil {
-		g.load.end(t, &o)
+		g.load.end(t, o)
 	}
 	becomesSlow := false
 	if t.timer.serial != 0 {
 		o.WasSlow, becomesSlow = g.stopTimer(t, now.Add(-stalled))
 	}
 	if t.period != nil {
-		g.endProbe(t.grant, &o)
+		g.endProbe(t.grant, o)
 	}
 	if o.TypeClass != "" {
 		if _, hasRule := g.view.classes[o.TypeClass]; hasRule && !g.view.ignores(o.Class) {
@@ -70,7 +70,7 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 	if t.slotOwner != nil && o.Kind == outcome.Failed && !g.view.ignores(o.Class) {
 		t.slotOwner.progress.Add(1)
 	}
-	if hasItem && g.endStream(t, &o) {
+	if hasItem && g.endStream(t, o) {
 		return outcome.Succeeded
 	}
 	if g.longestBreak != 0 && o.Kind == outcome.Succeeded && !g.isLate(t.grant) {
@@ -106,7 +106,7 @@ func (g *Gate) End(t *Ticket, o outcome.Outcome) outcome.Kind {
 		}
 	// This leaves out a slow probe with a permit, which was reported when it became slow.
 	case !o.WasSlow || t.permit == "":
-		g.countResult(t, &o, draw, now)
+		g.countResult(t, o, draw, now)
 	}
 	// An outcome can end a steady state only through a hold, the offline breaker or the throttle.
 	if b := g.breaker; g.steady && t.grant == g.current && g.holdUntil == base.Never && (b == nil || b.state == base.StateClosed) && !g.throttles(now) {

@@ -36,7 +36,7 @@ func history(t *testing.T, report base.Reporting, withShortcuts bool) (seen []st
 		} else if g.steady {
 			shortcuts++
 		}
-		g.End(&Ticket{grant: g.current}, o)
+		g.End(&Ticket{grant: g.current}, &o)
 		seen = append(seen, fmt.Sprint(g.requestedFlushes, g.holdUntil != base.Never))
 		if g.holdUntil != base.Never || random.IntN(50) == 0 {
 			items, _ := g.Take(random.IntN(2) == 0)

@@ -67,16 +67,15 @@ func (t *Ticket) MarkGoroutine() (unmark func()) { return t.outer.markGoroutine(
 // SawSuccess reports whether another call has succeeded since the admission of t. It needs no lock.
 func (g *Gate) SawSuccess(t *Ticket) bool { return g.allSuccesses.Load() > t.successes }
 
-// reviewUnrun returns what counts in place of a call whose query has not run. It takes the lock.
-func (g *Gate) reviewUnrun(t *Ticket, o outcome.Outcome) outcome.Outcome {
+// reviewUnrun can make a success of a call whose query has not run. It takes the lock.
+func (g *Gate) reviewUnrun(t *Ticket, o *outcome.Outcome) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if t.IsProbe() || g.view.rejection.Down {
 		if g.unrunProbes++; g.unrunProbes >= maxUnrunProbes {
-			return outcome.Outcome{Kind: outcome.Succeeded}
+			o.Kind = outcome.Succeeded
 		}
 	}
-	return o
 }
 
 // hasLostTime reports whether the wait and the stalls can be why the call has timed out.

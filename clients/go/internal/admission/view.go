@@ -99,7 +99,9 @@ func (v *view) missing() bool { return v.generation == noGeneration }
 
 // ruleOf is the key of a class's rule: the class, its range such as "5xx", or "" for neither.
 func (v *view) ruleOf(class string) string {
-	if _, hasRule := v.classes[class]; hasRule {
+	if class == "" {
+		return ""
+	} else if _, hasRule := v.classes[class]; hasRule {
 		return class
 	}
 	if len(class) != 3 || strings.Trim(class, "0123456789") != "" {
@@ -119,7 +121,7 @@ func (v *view) hasOwnRule(class string) bool {
 	return exists && !rule.Implied
 }
 
-func (v *view) ignores(class string) bool { return v.classes[v.ruleOf(class)].Ignored }
+func (v *view) ignores(class string) bool { return class != "" && v.classes[v.ruleOf(class)].Ignored }
 
 // rampShare is the share of calls that the ramp admits now.
 func (v *view) rampShare(now base.Instant) float64 {

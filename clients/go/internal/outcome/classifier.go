@@ -28,6 +28,8 @@ type Classifier struct {
 // A Choice has the functions of the program that choose a text. That of the circuit goes first.
 type Choice struct{ OfCircuit, OfClient func(error) string }
 
+func (c Choice) isSet() bool { return c.OfCircuit != nil || c.OfClient != nil }
+
 // An EndedCall is what a classifier needs to know about a call beside its error.
 type EndedCall struct {
 	AdmittedAt base.Instant
@@ -41,13 +43,20 @@ type EndedCall struct {
 }
 
 // Classify follows the list of rules at brama.Call.Done. ctx is the context of the call.
-func (c *Classifier) Classify(ctx context.Context, err error, call EndedCall) Outcome {
+func (c *Classifier) Classify(ctx context.Context, err error, call EndedCall) (o Outcome) {
+	// Most errors are only a text, to which none of the rules applies.
+	if !c.hasFunctions() && isMereText(err) && ctx.Err() == nil && !HasExpired(ctx) {
+		if o.Kind, o.message.text = Failed, err.Error(); c.Settings.HidesTexts {
+			o.Reason = plainReason
+		}
+		return o
+	}
 	found := findings{ofTransport: call.Response}
 	found.inspect(err)
 	switch {
 	case err != nil && !found.deadline && (IsCancelled(ctx) || (found.cancelled && ctx.Err() == nil)):
 		if limit := c.DropLimit; limit > 0 && base.Now().Since(call.AdmittedAt) >= limit {
-			o := c.TimedOut("cancelled after at least", limit)
+			o = c.TimedOut("cancelled after at least", limit)
 			o.Cancelled = true
 			return o
 		}
@@ -62,6 +71,10 @@ func (c *Classifier) Classify(ctx context.Context, err error, call EndedCall) Ou
 		return Outcome{Kind: Ignored}
 	}
 	return Outcome{Kind: Failed, Failure: c.describe(ctx, err, &found, call.ReportsLoad)}
+}
+
+func (c *Classifier) hasFunctions() bool {
+	return c.IsExcluded != nil || c.IsSuccessful != nil || c.Class.isSet() || c.Reason.isSet()
 }
 
 // TimedOut is the outcome of a call that has passed a limit of the client.
@@ -114,7 +127,7 @@ func (f *findings) message(err error) errorMessage {
 
 // choose is the first text that a function of the program returns, or "".
 func (c *Classifier) choose(err error, among Choice) (text string) {
-	if among.OfCircuit == nil && among.OfClient == nil {
+	if !among.isSet() {
 		return ""
 	}
 	defer c.Log.LogPanic()

@@ -13,8 +13,6 @@ import (
 const (
 	capitals       = "ABCDEFGHIJKLMNOPQRSTUVWXYZ"
 	sqlstateLength = 5
-	// No sentinel has a longer text, so a long message is not hashed.
-	maxSentinelBytes = 64
 )
 
 // sentinels has the facts of errors that are values without a type of their own. The client imports
@@ -49,7 +47,7 @@ var sentinels = func() map[string]*Facts {
 
 // sentinelFacts returns nil for any other text.
 func sentinelFacts(text string) *Facts {
-	if len(text) > maxSentinelBytes {
+	if !canBeKnown(text) {
 		return nil
 	}
 	return sentinels[text]

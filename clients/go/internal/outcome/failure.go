@@ -82,8 +82,8 @@ var statusClasses = func() (classes [600]string) {
 // A mere wrapper never becomes the typeClass, because a rule for url.Error is meant for its other
 // errors.
 func (f *findings) derivedClass(ctx context.Context) (class, typeClass string) {
-	switch deadline, hasDeadline := ctx.Deadline(); {
-	case f.timeout || f.deadline || (hasDeadline && time.Until(deadline) <= 0):
+	switch {
+	case f.timeout || f.deadline || HasExpired(ctx):
 		if strings.Contains(f.typeName, "Timeout") {
 			return ClassTimeout, f.typeName
 		}
@@ -94,6 +94,12 @@ func (f *findings) derivedClass(ctx context.Context) (class, typeClass string) {
 		return f.grpcClass, f.typeName
 	}
 	return f.typeName, ""
+}
+
+// HasExpired reports whether the deadline of ctx has passed, even if its timer has not fired yet.
+func HasExpired(ctx context.Context) bool {
+	deadline, hasDeadline := ctx.Deadline()
+	return hasDeadline && time.Until(deadline) <= 0
 }
 
 // StatusText is such as "HTTP 503 Service Unavailable".

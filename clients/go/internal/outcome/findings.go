@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/url"
@@ -85,13 +87,34 @@ var mistakes = []string{
 	"rpc error: code = ResourceExhausted desc = trying to send message larger than max",
 }
 
-// mistakesByInitial spares most texts all comparisons.
-var mistakesByInitial = func() (byInitial [256][]string) {
-	for _, mistake := range mistakes {
-		byInitial[mistake[0]] = append(byInitial[mistake[0]], mistake)
+// knownTexts has the start of each text that can give an error a meaning, by its first byte.
+var knownTexts = func() (byInitial [256][]string) {
+	others := []string{
+		redisPoolTimeout, grpcPrefix, context.Canceled.Error(), base.ErrRejected.Error(), io.EOF.Error(), io.ErrUnexpectedEOF.Error(),
+	}
+	for _, text := range slices.Concat(others, mistakes, slices.Collect(maps.Keys(sentinels)), slices.Collect(maps.Keys(failureSentinels))) {
+		byInitial[text[0]] = append(byInitial[text[0]], text)
 	}
 	return byInitial
 }()
+
+// canBeKnown spares most texts all look-ups.
+func canBeKnown(text string) bool {
+	return text != "" && slices.ContainsFunc(knownTexts[text[0]], func(start string) bool { return strings.HasPrefix(text, start) })
+}
+
+// isMereText reports whether the error comes from errors.New or fmt.Errorf, and says nothing that
+// the client understands.
+func isMereText(err error) bool {
+	leaf := err
+	for reflect.TypeOf(leaf) != plainType {
+		if reflect.TypeOf(leaf) != wrapperType {
+			return false
+		}
+		leaf = errors.Unwrap(leaf)
+	}
+	return !canBeKnown(leaf.Error()) && indexOfStatus(err.Error()) < 0
+}
 
 // The types of errors.New and fmt.Errorf have no name, and say nothing but their texts.
 var plainType, wrapperType = reflect.TypeOf(errors.New("")), reflect.TypeOf(fmt.Errorf("%w", base.ErrRejected))
@@ -127,11 +150,17 @@ func (f *findings) inspect(err error) {
 	f.text = textOf(err)
 	f.visit(err)
 	// The text also survives a wrapper that hides the status.
-	if head := f.text[:min(len(f.text), maxWrapperBytes)]; f.grpcClass == "" && strings.Contains(head, "=") {
-		if start := strings.Index(head, grpcPrefix); start >= 0 {
-			f.readStatus(f.text[start:])
-		}
+	if start := indexOfStatus(f.text); start >= 0 && f.grpcClass == "" {
+		f.readStatus(f.text[start:])
 	}
+}
+
+// indexOfStatus first looks for the rare byte of grpcPrefix, which is much faster than the search.
+func indexOfStatus(text string) int {
+	if text = text[:min(len(text), maxWrapperBytes)]; strings.IndexByte(text, '=') < 0 {
+		return -1
+	}
+	return strings.Index(text, grpcPrefix)
 }
 
 func inspect(err error) (found findings) {
@@ -283,10 +312,10 @@ func isStatus(status int) bool { return status >= 100 && status < len(statusClas
 
 // readLeaf takes the text of an error that wraps no other.
 func (f *findings) readLeaf(text string) {
-	if text == "" {
+	if !canBeKnown(text) {
 		return
 	}
-	f.mistake = f.mistake || slices.ContainsFunc(mistakesByInitial[text[0]], func(start string) bool { return strings.HasPrefix(text, start) })
+	f.mistake = f.mistake || slices.ContainsFunc(mistakes, func(start string) bool { return strings.HasPrefix(text, start) })
 	f.poolTimeout = f.poolTimeout || strings.HasPrefix(text, redisPoolTimeout)
 	if f.grpcClass == "" && strings.HasPrefix(text, grpcPrefix) {
 		f.readStatus(text)

@@ -20,6 +20,7 @@ import (
 
 const (
 	statusErrorName = "brama.StatusError"
+	plainReason     = "error"
 	deadlineName    = "context.DeadlineExceeded"
 )
 
@@ -86,7 +87,7 @@ func sentinelName(err error) string {
 	case net.ErrClosed:
 		return "net.ErrClosed"
 	}
-	if reflect.TypeOf(err) != plainType || len(err.Error()) > maxSentinelBytes {
+	if reflect.TypeOf(err) != plainType || !canBeKnown(err.Error()) {
 		return ""
 	} else if known := sentinelFacts(err.Error()); known != nil {
 		return string(known.types)
@@ -100,7 +101,7 @@ type lazyReason interface{ reason() string }
 
 // typeReason returns either the reason or its parts. class serves if no type says anything.
 func (f *findings) typeReason(err error, class string) (string, lazyReason) {
-	fallback := cmp.Or(f.grpcClass, class, "error")
+	fallback := cmp.Or(f.grpcClass, class, plainReason)
 	switch err = withoutWrappers(err); {
 	case f.typeName == statusErrorName && isStatus(f.response) && !f.timeout:
 		return StatusText(f.response), nil

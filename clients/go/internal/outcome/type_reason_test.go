@@ -88,3 +88,25 @@ func TestALazyReasonSaysWhatTheErrorSaidInItsCall(t *testing.T) {
 	equal(t, typeless.Replace(ofCard.ReportedReason()), "CardError: HTTP status 402, expired_card")
 	equal(t, ofRequest.ReportedReason(), "url.Error: ECONNRESET")
 }
+
+// A function of the program turns the shortcut for plain errors off.
+func TestTheShortcutForPlainErrorsChangesNoOutcome(t *testing.T) {
+	errs := []error{errBoom, errors.New(""), errors.New("a=b"), io.EOF, io.ErrUnexpectedEOF, context.Canceled, base.ErrRejected}
+	for _, texts := range knownTexts {
+		for _, text := range texts {
+			errs = append(errs, errors.New(text))
+		}
+	}
+	for _, hidesTexts := range []bool{false, true} {
+		short := Classifier{Settings: &base.Settings{HidesTexts: hidesTexts}}
+		general := Classifier{Settings: short.Settings, IsExcluded: func(error) bool { return false }}
+		for _, leaf := range errs {
+			for _, err := range []error{leaf, fmt.Errorf("a: %w", leaf), fmt.Errorf(grpcPrefix+"Unavailable desc = %w", leaf)} {
+				found, expected := short.Classify(background, err, EndedCall{}), general.Classify(background, err, EndedCall{})
+				equal(t, fmt.Sprint(found.Facts), fmt.Sprint(expected.Facts))
+				found.Facts = expected.Facts
+				equal(t, found, expected)
+			}
+		}
+	}
+}

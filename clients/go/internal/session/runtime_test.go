@@ -42,7 +42,7 @@ func TestTheFactsOfLargeGroupsFitIntoARequest(t *testing.T) {
 		}
 		var call admission.Ticket
 		must(t, g.Admit(background, &call, 0))
-		g.End(&call, rules.Classify(background, errors.Join(members...), outcome.EndedCall{}))
+		g.End(&call, new(rules.Classify(background, errors.Join(members...), outcome.EndedCall{})))
 	}
 	b, _ := rt.reporter.take([]*admission.Gate{g}, nil)
 	items := b.request.Items
