@@ -115,10 +115,10 @@ func (c *Classifier) describe(ctx context.Context, err error, found *findings, r
 func (f *findings) message(err error) errorMessage {
 	switch {
 	case f.hasBody && (f.responseType == "" || f.responseType == statusErrorName):
-		return errorMessage{text: StatusText(f.response)}
+		return errorMessage{status: f.response}
 	case f.hasBody:
 		// The errors of many SDKs have the body of the response in their text.
-		return errorMessage{text: f.responseType + ": " + StatusText(f.response)}
+		return errorMessage{text: f.responseType, status: f.response}
 	case f.frozen != nil:
 		return errorMessage{frozen: f.frozen}
 	}

@@ -3,7 +3,6 @@ package outcome
 import (
 	"cmp"
 	"reflect"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -14,7 +13,11 @@ const (
 	maxMembers = 8
 )
 
-var codeForm = regexp.MustCompile(`^[A-Za-z][A-Za-z0-9_.-]{0,63}$`)
+// isCode reports whether the text has the form [A-Za-z][A-Za-z0-9_.-]{0,63}.
+func isCode(text string) bool {
+	const letters = capitals + "abcdefghijklmnopqrstuvwxyz"
+	return text != "" && len(text) <= 64 && strings.IndexByte(letters, text[0]) >= 0 && strings.TrimLeft(text, letters+"0123456789_.-") == ""
+}
 
 // Facts are what the dependency has said with a failure: "Facts" in docs/internals/protocol.md.
 // They never change, so failures can share them.
@@ -68,7 +71,7 @@ type codeList [maxCodes]string
 
 func (l *codeList) add(codes ...string) {
 	for _, code := range codes {
-		if free := slices.Index(l[:], ""); free >= 0 && !slices.Contains(l[:], code) && codeForm.MatchString(code) {
+		if free := slices.Index(l[:], ""); free >= 0 && isCode(code) && !slices.Contains(l[:], code) {
 			l[free] = strings.Clone(code) // It can be a part of a large body.
 		}
 	}

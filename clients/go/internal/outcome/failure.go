@@ -60,11 +60,15 @@ func (f *Failure) Shorten() {
 type errorMessage struct {
 	text   string
 	frozen *frozenError
+	// A status replaces the text of an error with a response's body. text is then its type, or "".
+	status int
 }
 
 func (m errorMessage) String() string {
 	if m.frozen != nil {
 		return m.frozen.request.Error()
+	} else if m.status != 0 {
+		return strings.TrimPrefix(m.text+": "+StatusText(m.status), ": ")
 	}
 	return m.text
 }

@@ -7,8 +7,9 @@ import (
 // A LastText keeps the text of a circuit's last failure for the log of its process. It copies the
 // start of the text into one buffer, so it keeps no body alive, and a failure allocates nothing.
 type LastText struct {
-	start  []byte
-	frozen *frozenError
+	start []byte
+	// The message without its text, which is in start.
+	rest errorMessage
 }
 
 // Keep replaces the text with that of f.
@@ -21,13 +22,13 @@ func (l *LastText) Keep(f *Failure) {
 		text = strings.TrimLeft(text, " \t\r\n")
 	}
 	// The extra byte lets firstLine see that the last word is incomplete.
-	l.start, l.frozen = append(l.start[:0], text[:min(len(text), maxTextBytes+1)]...), f.message.frozen
+	l.start = append(l.start[:0], text[:min(len(text), maxTextBytes+1)]...)
+	l.rest, l.rest.text = f.message, ""
 }
 
 // Cleaned is the text without its secrets, or "" before the first failure.
 func (l *LastText) Cleaned() string {
-	if l.frozen != nil {
-		return PublicReason(l.frozen.request.Error())
-	}
-	return PublicReason(string(l.start))
+	message := l.rest
+	message.text = string(l.start)
+	return PublicReason(message.String())
 }
