@@ -42,12 +42,13 @@ def nanoseconds(calls: list[Call], expected: str, seconds: float, finish: Callab
 
 
 def main(case: str, count: int, seconds: float, rounds: int) -> None:
-    expected = "success" if case == "adaptive" else case
+    expected = "success" if case in ("adaptive", "timeout") else case
     action = work if expected == "success" else fail
     attempts = {"failure": NEVER, "rejection": 1}.get(case, 5)
     policy, timeout = brama.Policy(max_attempts=attempts, expiry=HOUR), None
-    if case == "adaptive":
-        policy, timeout = brama.Policy(adaptive=True), 10
+    if case in ("adaptive", "timeout"):
+        # No timeout can interrupt a plain function, so the peer gets none. Ours only counts.
+        policy, timeout = brama.Policy(adaptive=True), 10 if case == "timeout" else None
     with brama.Client(timeout=60) as client:
         circuits = [client.circuit(f"c{number}", policy, timeout=timeout) for number in range(count)]
         for circuit in circuits:

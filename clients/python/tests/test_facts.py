@@ -23,10 +23,10 @@ import pytest
 import requests
 import urllib3
 from starlette.exceptions import HTTPException
-from test_fast_paths import gate_with, unconnected
+from test_fast_paths import circuit_of, gate_with, unconnected
 
 import brama.httpx
-from brama import Circuit, Client
+from brama import Circuit
 from brama._base.wire import Json, encode
 from support import throw
 
@@ -49,11 +49,9 @@ def declined() -> Exception:
 
 def unreported(load: bool = True, **settings: Any) -> Circuit:
     """A circuit whose items wait. Its time stands still."""
-    circuit = Client(standalone=True, **settings).circuit("a")
-    shared = circuit._runtime().shared = unconnected()
+    shared = unconnected()
     shared.now = lambda: 1.0
-    circuit._cached = gate_with(shared, {"failures": True, "load": load}, hold_after=0)
-    return circuit
+    return circuit_of(gate_with(shared, {"failures": True, "load": load}, hold_after=0), **settings)
 
 
 def items_of(circuit: Circuit) -> list[Json]:
@@ -359,7 +357,7 @@ def test_a_403_with_a_time_fails_an_adaptive_circuit(
     ) as http:
         assert http.get("http://127.0.0.1/").text == "slow down"
     [item] = items_of(circuit)
-    assert (item["summary"]["failures"], item.get("retry_after_ms")) == (fails, None)
+    assert (item["summary"].get("failures", 0), item.get("retry_after_ms")) == (fails, None)
     assert item.get("facts", []) == fails * [
         {"class": "403", "failures": 1, "status": 403, "retry_after_ms": 2000, "duration_ms": 0}
     ]

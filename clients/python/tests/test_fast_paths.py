@@ -7,15 +7,17 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from random import Random
+from typing import Any
 
 import pytest
 
-from brama import Client, Policy, Rejected
+from brama import Circuit, Client, Policy, Rejected
 from brama._admission.gate import Gate
 from brama._admission.recorder.recorder import Recorder
 from brama._admission.recorder.report_buffer import ReportBuffer
 from brama._admission.shared import Shared
 from brama._admission.ticket import Running
+from brama._api.attempt import Binding
 from brama._base.wire import Json
 from brama._outcome import verdict
 from brama._outcome.verdict import Failure
@@ -47,13 +49,17 @@ def gate_with(shared: Shared, report: Json, name: str = "a", hold_after: int = 9
     return gate
 
 
+def circuit_of(gate: Gate, **settings: Any) -> Circuit:
+    """A circuit whose calls use this gate."""
+    circuit = Client(standalone=True, **settings).circuit("a")
+    circuit._cached = Binding(circuit._runtime(), gate, circuit._rules)
+    return circuit
+
+
 def end(gate: Gate, failure: Failure | None, draw: float) -> None:
     call = Running()
     call.ticket, call.began, gate.shared.random = gate.state.ticket, gate.shared.now(), lambda: draw
-    if failure:
-        gate.end(call, "failures", failure, draw)
-    else:
-        gate.succeed(call)
+    gate.end(call, "failures" if failure else "successes", failure, draw)
 
 
 def history(report: Json, seed: int) -> list[object]:
@@ -88,11 +94,9 @@ def test_a_streak_changes_no_report(report: Json, monkeypatch: pytest.MonkeyPatc
 @pytest.mark.parametrize("style", ["decorator", "with"])
 @pytest.mark.parametrize("failure_rate", [0.1, 0.9])
 def test_calls_are_sampled_with_the_share_of_the_view(style: str, failure_rate: float) -> None:
-    circuit, random = Client(standalone=True).circuit("a"), Random(1)
-    shared = unconnected()
+    shared, random = unconnected(), Random(1)
     shared.random = random.random
-    circuit._runtime().shared = shared
-    gate = circuit._cached = gate_with(shared, {"share": 0.1, "failure_factor": 2}, hold_after=0)
+    circuit = circuit_of(gate := gate_with(shared, {"share": 0.1, "failure_factor": 2}, hold_after=0))
 
     def work() -> None:
         if random.random() < failure_rate:
@@ -160,10 +164,9 @@ def test_a_regular_report_leaves_out_idle_circuits() -> None:
 @pytest.mark.parametrize("style", ["decorator", "call"])
 @pytest.mark.parametrize("mode", [{}, {"mode": {"remaining_ms": 9000}}], ids=["open", "forced"])
 def test_a_repeated_rejection_equals_the_first_and_ends_with_its_cause(style: str, mode: Json) -> None:
-    circuit, shared, now = Client(standalone=True).circuit("a"), unconnected(), 100.0
+    shared, now = unconnected(), 100.0
     shared.now = lambda: now
-    circuit._runtime().shared = shared
-    gate = circuit._cached = gate_with(shared, {})
+    circuit = circuit_of(gate := gate_with(shared, {}))
     call: Callable[[], int] = circuit(int) if style == "decorator" else partial(circuit.call, int)
 
     def show(view: Json) -> None:
@@ -188,4 +191,4 @@ def test_a_repeated_rejection_equals_the_first_and_ends_with_its_cause(style: st
     show({"admit": "all", "generation": 3, "revision": 3, "state": "closed"})
     assert call() == 0
     with shared.lock:
-        assert sum(item["summary"]["rejected"] for _, item in gate.recorder.take(True, now)) == 6
+        assert sum(item["summary"].get("rejected", 0) for _, item in gate.recorder.take(True, now)) == 6

@@ -138,10 +138,10 @@ def test_a_call_that_begins_during_a_check_of_the_timers_is_scheduled(
     timers = brama_client.circuit("pay")._gate().timers
 
     def check(_call: Running, _now: float) -> float:
-        timers.add(Running(), inf, 7)
+        timers.move(Running(), inf, 7)
         return inf
 
-    timers.add(Running(), inf, 5)
+    timers.move(Running(), inf, 5)
     monkeypatch.setattr(timers, "check", check)
     timers.check_all(5)
     assert timers.next_at == 7

@@ -46,8 +46,8 @@ FAULTS = {
         "'probes_in_flight': 1",
     ),
     "all failures sampled": Fault(
-        "_admission/recorder/sampler.py",
-        "report.failure_factor if",
+        "_admission/recorder/recorder.py",
+        "self._state.report.failure_factor if",
         "1e300 if",
         "fleet/*alike",
         "'bias'",

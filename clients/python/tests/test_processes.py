@@ -56,18 +56,18 @@ FORK_WITHOUT_HOOKS = """
 import ctypes, os, sys
 if sys.argv[1] == "uncached":
     sys.modules["mmap"] = None
-from brama._base.pid import process_id
+from brama._base.pid import fork_flag
 for _ in range(2):  # The child forks again.
-    assert process_id() == os.getpid()
+    flag = fork_flag()
     if child := ctypes.PyDLL(None).fork():
-        assert os.waitpid(child, 0)[1] == 0
+        assert os.waitpid(child, 0)[1] == 0 and flag[0]
         break
-assert process_id() == os.getpid()
+    assert not flag[0]
 """
 
 
 @pytest.mark.parametrize("way", ["cached", "uncached"])
-def test_a_fork_without_hooks_has_its_own_id(way: str) -> None:
+def test_a_fork_without_hooks_clears_the_flag(way: str) -> None:
     run(FORK_WITHOUT_HOOKS, way)
 
 

@@ -6,6 +6,7 @@ from contextvars import Context, copy_context
 from math import inf
 
 from brama import Circuit, Client, Rejected
+from brama._api.attempt import Attempt
 
 
 def test_a_share_of_the_calls_is_admitted_while_the_client_is_online(brama_client: Client) -> None:
@@ -49,7 +50,7 @@ def test_a_result_after_the_timeout_is_no_success_of_the_load(brama_client: Clie
     gate = circuit._gate()
     gate.set_offline_at(inf)
     gate.on_view({"admit": "all", "generation": 1, "report": {"load": True}}, streamed=True)
-    attempt = circuit._begin()
+    attempt = Attempt(circuit)
     assert attempt.admit_at_once()
     attempt.counted = "failures"  # As its timer does in a thread that nothing can interrupt.
     attempt.succeed()

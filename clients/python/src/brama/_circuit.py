@@ -8,14 +8,14 @@ from math import inf
 from typing import Any, cast
 
 from ._admission.decide import awaits_view
-from ._admission.gate import Gate, Lease
+from ._admission.gate import Gate
 from ._api import commands, ready
-from ._api.attempt import Attempt, caller_of, waiting
-from ._api.decorator import decorate, run
+from ._api.attempt import Attempt, Binding, caller_of
+from ._api.decorator import NotPlain, decorate, run, run_plain
 from ._api.lazy_results import run_async
 from ._api.limits import Reschedule
 from ._api.streams import Stream
-from ._api.waits import Wakeup
+from ._api.waits import Wakeup, waiting
 from ._base.wire import Json
 from ._errors import ConfigError
 from ._outcome.verdict import describe
@@ -65,8 +65,6 @@ class Circuit:
     stream, it counts when that ends. A returned HTTP response counts by its status and its body.
     """
 
-    _lease: Lease | None = None
-
     def __init__(
         self,
         runtime: Callable[[], Runtime],
@@ -81,13 +79,13 @@ class Circuit:
         self.scope: str | None = name.get("scope")
         self._runtime, self._name, self._registration = runtime, name, registration
         self._rules = replace(rules or Rules(), exclude=exclude, ignore=ignore)
-        self._cached: Gate | None = None
+        self._cached: Binding | None = None
 
     def __repr__(self) -> str:
         return f"Circuit({self.name!r}, scope={self.scope!r})"
 
     def __getstate__(self) -> dict[str, Any]:
-        return vars(self) | {"_cached": None, "_lease": None}
+        return vars(self) | {"_cached": None}
 
     def __deepcopy__(self, _memo: object) -> Circuit:
         return self  # A circuit stands for a state that the whole fleet shares.
@@ -103,19 +101,21 @@ class Circuit:
 
     def call[**P, T](self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Guards one call."""
-        attempt = self._begin()
+        result: T = run_plain(self, function, args, kwargs)
+        if result is not NotPlain:
+            return result
+        attempt = Attempt(self)
         if not attempt.admit_at_once():
             if attempt.gate.delays_siblings() and iscoroutinefunction(function):
                 return cast(T, self.call_async(function, *args, **kwargs))
             attempt.wait()
-        result: T = run(attempt, function, args, kwargs)
-        return result
+        return cast(T, run(attempt, function, args, kwargs))
 
     async def call_async[**P, T](
         self, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
     ) -> T:
         """Guards one call. It never blocks the event loop."""
-        attempt = self._begin()
+        attempt = Attempt(self)
         attempt.join_task()
         if not attempt.admit_at_once():
             await attempt.wait_async()
@@ -139,7 +139,7 @@ class Circuit:
         if not gate.watched:
             runtime.watch(gate)
         caller = caller_of(gate, inf, shared.now())
-        with waiting(gate, wakeup := Wakeup()):
+        with waiting(gate, gate.waiters, wakeup := Wakeup()):
             while True:
                 with shared.lock:
                     now = shared.wake_time()
@@ -194,14 +194,16 @@ class Circuit:
         commands.set_state(self._runtime(), self._gate(), "closed", {"reason": reason})
 
     def _gate(self) -> Gate:
-        return self._begin().gate
+        return self._bind().gate
 
-    def _begin(self) -> Attempt:
-        runtime, gate = self._runtime(), self._cached
-        if gate is None or gate.shared is not runtime.shared:
-            gate, self._lease = runtime.gate(self._name, self._registration)
-            self._cached = gate
-        return Attempt(self, runtime, gate, self._rules)
+    def _bind(self) -> Binding:
+        """Finds the circuit in the client's current runtime, which changes in a fork or a test."""
+        runtime, binding = self._runtime(), self._cached
+        if binding is None or binding.runtime is not runtime:
+            binding = self._cached = Binding(
+                runtime, runtime.gate(self._name, self._registration, self), self._rules
+            )
+        return binding
 
 
 def checked_seconds(name: str, value: float | None) -> float | None:
@@ -227,10 +229,8 @@ class Call:
         self, circuit: Circuit, timeout: float | None = None, stream_timeout: float | None = None
     ) -> None:
         self._circuit: Circuit = circuit
-        self._timeout = None if timeout is None else checked_seconds("timeout", timeout)
-        self._stream_timeout = (
-            None if stream_timeout is None else checked_seconds("stream_timeout", stream_timeout)
-        )
+        self._timeout = checked_seconds("timeout", timeout)
+        self._stream_timeout = checked_seconds("stream_timeout", stream_timeout)
         self._attempt: Attempt | None = None
         self._limit: AbstractContextManager[Reschedule | None] | None = None
         self._stream: Stream | None = None
@@ -280,14 +280,14 @@ class Call:
             self._attempt.end("ignored")
 
     def __enter__(self) -> Call:
-        attempt = self._circuit._begin()
+        attempt = Attempt(self._circuit)
         attempt.timeout = self._timeout or attempt.timeout
         if not attempt.admit_at_once():
             attempt.wait()
         return self._open(attempt, awaits=False)
 
     async def __aenter__(self) -> Call:
-        attempt = self._circuit._begin()
+        attempt = Attempt(self._circuit)
         attempt.timeout = self._timeout or attempt.timeout
         attempt.join_task()
         if not attempt.admit_at_once():

@@ -11,7 +11,6 @@ from typing import Any, ClassVar, get_args
 from weakref import WeakSet, finalize
 
 from ._api.attempt import view_seconds
-from ._base.pid import process_id
 from ._base.wire import Json
 from ._circuit import Circuit, checked_seconds
 from ._errors import ConfigError
@@ -273,12 +272,19 @@ class Client:
         self._kept = sum(key in gates for key in older)
 
     def _runtime(self) -> Runtime:
-        return self._runtimes.get(process_id()) or self._new_runtime()
+        runtime = self._runtimes.get(os.getpid()) or self._new_runtime()
+        runtime.is_current[0] = True
+        return runtime
+
+    def _replace_runtimes(self, runtimes: dict[int, Runtime]) -> None:
+        earlier, self._runtimes = self._runtimes, runtimes
+        for runtime in earlier.values():
+            runtime.is_current[0] = False
 
     def _new_runtime(self) -> Runtime:
         new = Runtime(self._settings, Client._isolated)
         # `setdefault` is atomic. A lock could be held during a fork.
-        if (runtime := self._runtimes.setdefault(process_id(), new)) is new:
+        if (runtime := self._runtimes.setdefault(os.getpid(), new)) is new:
             _runtimes.add(new)
             if not new.shared.standalone:
                 finalize(self, new.release).atexit = False
@@ -310,7 +316,7 @@ def _is_one_of(types: tuple[type, ...], error: Exception) -> bool:
 
 def _disown_runtimes() -> None:
     for client in list(_clients):
-        client._runtimes = {}
+        client._replace_runtimes({})
     for runtime in list(_runtimes):
         runtime.disown()
 
@@ -325,8 +331,8 @@ def isolated() -> Iterator[None]:
     earlier = {client: client._runtimes for client in _clients}
     borrowed = []
     for client, runtimes in earlier.items():
-        client._runtimes = {}
-        if (runtime := runtimes.get(process_id())) and runtime.shared.standalone:
+        client._replace_runtimes({})
+        if (runtime := runtimes.get(os.getpid())) and runtime.shared.standalone:
             listeners = client._runtime().shared.listeners
             listeners |= runtime.shared.listeners
             borrowed.append((listeners, runtime.shared.listeners))
@@ -339,7 +345,7 @@ def isolated() -> Iterator[None]:
         for client in list(_clients):
             for runtime in client._runtimes.values():
                 runtime.close(client._settings.timeout)
-            client._runtimes = earlier.get(client, {})
+            client._replace_runtimes(earlier.get(client, {}))
 
 
 if hasattr(os, "register_at_fork"):

@@ -29,7 +29,7 @@ class ConfigError(BramaError, ValueError):
 class Rejected(BramaError):
     """The circuit did not admit a call, so it was not made.
 
-    `cause` is one of docs/operate/troubleshooting.md, and the message names it. `reason` is mostly the
+    `cause` is one of those in docs/guide/guard.md, and the message names it. `reason` is mostly the
     last failure. That can come from another program, so the message leaves it out. `retry_after`
     is in seconds, or None if only an operator ends the rejections.
     """

@@ -56,7 +56,7 @@ class Guard:
         return self._given or self._defaults.get(default) or self._defaults.setdefault(default, default())
 
     def _begin(self, request: Any) -> Attempt:
-        return (self._circuit if isinstance(self._circuit, Circuit) else self._circuit(request))._begin()
+        return Attempt(self._circuit if isinstance(self._circuit, Circuit) else self._circuit(request))
 
     def _follow(self, stream: Stream, request: Any, response: Any) -> None:
         attempt = stream.attempt

@@ -25,7 +25,7 @@ _LOCAL_OPTIONS = ("max_attempts", "expiry", "window", "minimum_calls", "failure_
 
 @dataclass(frozen=True, kw_only=True)
 class Policy:
-    """The options of docs/reference/policies.md. Those that are None are inherited from the cluster.
+    """The options of docs/reference/policies.md. For those that are None, the cluster's apply.
 
     Times are in seconds, and shares from 0 to 1. `window_calls` takes the place of `window`.
     Raises `ConfigError` for a value of the wrong kind. The cluster checks the exact limits.

@@ -1,6 +1,5 @@
 """Delivers the events of the cluster to a callback, and resumes on any node."""
 
-import os
 import threading
 from collections import deque
 from collections.abc import Callable
@@ -87,7 +86,7 @@ class Subscription:
 
     def close(self, timeout: float = 5) -> None:
         """Ends the subscription. Waits for at most `timeout` seconds for a running callback."""
-        if self._shared.pid != os.getpid():
+        if not self._shared.is_own[0]:
             return
         with self._shared.lock:
             self._shared.listeners.discard(self)
@@ -107,28 +106,19 @@ class Subscription:
     def _offer(self, name: Json, previous: str, state: str, reason: str | None) -> None:
         kind = _TRANSITIONS[state]
         types = [kind, "state_change"]
-        condition = (
-            {"condition": "healthy" if state == "closed" else "down"} if "closed" in (previous, state) else {}
-        )
-        if condition:
+        data = {"type": kind, "name": name, "previous_state": previous, "new_state": state, "reason": reason}
+        if "closed" in (previous, state):
             types.append("condition_change")
+            data["condition"] = "healthy" if state == "closed" else "down"
         offered = {"names": [name], "scopes": [name.get("scope", "")], "events": types}
         if all(not self._query[key] or any(v in self._query[key] for v in offered[key]) for key in offered):
-            data = {
-                "type": kind,
-                "name": name,
-                "previous_state": previous,
-                "new_state": state,
-                "reason": reason,
-                **condition,
-            }
             if len(self._local) <= _MAX_LOCAL_EVENTS:
                 self._local.append(_event(data) if len(self._local) < _MAX_LOCAL_EVENTS else Event("gap"))
             self._offered.set()
 
     def _run(self) -> None:
         # With gevent, this loop also exists in the child of a fork.
-        while self._shared.pid and (self._local or not (self._stopped.is_set() or self.error)):
+        while self._shared.is_own[0] and (self._local or not (self._stopped.is_set() or self.error)):
             if self._local:
                 # The lock waits for the end of the change, so that the callback's calls obey it.
                 with self._shared.lock:

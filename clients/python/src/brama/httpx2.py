@@ -28,15 +28,7 @@ def guard[HttpClient: httpx2.Client | httpx2.AsyncClient](
 
 
 class Transport(httpx2.BaseTransport):
-    """Sends requests through `transport` if the circuit admits them. Else raises `RequestRejected`.
-
-    `circuit` can be a function of the request. Exceptions are failures, and so are the statuses for
-    which `is_failure` holds: 429, and 500 and above. Such responses are still returned. Other calls
-    end with the body of the response. Prefer `guard`: a client that is given a transport ignores
-    the proxies of the environment, and its `proxy` passes the transport by.
-
-    Without `is_failure`, a 403 with `Retry-After` is also a failure of an adaptive circuit.
-    """
+    """The same as `brama.httpx.Transport`, for httpx2."""
 
     def __init__(
         self,

@@ -8,6 +8,7 @@ import requests
 from requests.adapters import BaseAdapter, HTTPAdapter
 
 from ._api.adapters import Upload, classify_headers
+from ._api.attempt import Attempt
 from ._api.observed import observe, unread_body
 from ._api.parts import Owner, run_part
 from ._api.redirects import admit_after_redirect, note_redirect
@@ -48,7 +49,7 @@ class Adapter(BaseAdapter):
         self, request: requests.PreparedRequest, stream: bool = False, *args: Any, **kwargs: Any
     ) -> requests.Response:
         circuit = self._circuit if isinstance(self._circuit, Circuit) else self._circuit(request)
-        attempt, body = circuit._begin(), request.body
+        attempt, body = Attempt(circuit), request.body
         try:
             if not (admit_after_redirect(attempt, request.url) or attempt.admit_at_once()):
                 attempt.wait()

@@ -8,7 +8,6 @@ from math import inf
 
 from .._errors import Rejected, explain
 from .gate import Gate
-from .load import SHARED_SLOT
 from .offline_breaker import OfflineBreaker
 from .probes import Probes
 from .ticket import OVERDUE, UNCOUNTED, Caller, Refusal, Running, Ticket
@@ -61,12 +60,12 @@ def decide(gate: Gate, caller: Caller, call: Running) -> Ticket | float:
         # 9. Throttle. It is checked here, because a call that passes the limit has taken a slot.
         _obey_throttle(gate, call, now)
         # 7. Shedding and its limit. An inner call passes with its outer call.
-        if call.cohort is SHARED_SLOT and view.shed_share is not None:
+        if call.is_inner and view.shed_share is not None:
             return state.ticket
         if view.limit is not None:
             if not gate.load.admits(now):
                 raise _shed(gate, now)
-            call.cohort = gate.load.begin()  # Under the lock, so no other thread takes the slot.
+            gate.load.slots[call] = None  # Under the lock, so no other thread takes the slot.
         elif view.shed_share is not None:
             if view.shed_share < 1 and shared.random() >= view.shed_share:
                 raise _shed(gate, now)
@@ -81,7 +80,8 @@ def reject_again(gate: Gate, refusal: Refusal, now: float) -> Rejected:
     """Repeats `gate.refusal`. Its first rejection has told the log, and none begins a backoff."""
     with gate.shared.lock:
         rejected = _count(gate, refusal.state, refusal.reason, refusal.retry_at - now, now, refusal.cause)
-    gate.shared.log_rejections()
+    if now >= gate.shared.rejection_log.due_at:
+        gate.shared.log_rejections()
     return rejected
 
 
@@ -182,7 +182,7 @@ def _without_probe_slot(
 
 def _obey_throttle(gate: Gate, call: Running, now: float) -> None:
     """Rejects the call if it must not be the next one. An inner call passes with its outer call."""
-    if gate.throttles(now) and call.cohort is not SHARED_SLOT:
+    if gate.throttles(now) and not call.is_inner:
         throttle = gate.unanswered.throttle
         if wait := throttle.wait(now):
             raise _reject(gate, "closed", None, wait, now, "unanswered")

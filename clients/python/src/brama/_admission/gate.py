@@ -2,19 +2,19 @@
 
 See "Gates and views" in docs/internals/protocol.md.
 
-Most calls change no decision, and take shortcuts: the ticket in `fast` skips `decide`, a quiet
-success only increments a counter, and a `Streak` stores the calls after a failure. All other
-outcomes take the general path in `end`. While the circuit is open, `refusal` skips `decide`.
+Most calls change no decision, and take shortcuts: `fast` and `plain` have their ticket, so they
+skip `decide`, and `Recorder` counts them quietly. While the circuit is open, `refusal` skips
+`decide`.
 
-`is_probing`, `end`, `fail_quietly`, `succeed`, `on_item`, `on_answer` and `on_unanswered_end` take
-the client's lock. `delays_siblings` needs no lock. The other methods need it.
+`is_probing`, `allow_plain_calls`, `end`, `on_item` and `on_answer` take the client's lock.
+`delays_siblings` and `note_nesting` need no lock. The other methods need it.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import repeat
 from math import inf
-from weakref import ref
+from weakref import WeakSet
 
-from .._base.pid import process_id
 from .._base.wire import Json, key_of
 from .._outcome.failure import TIMEOUT
 from .._outcome.verdict import Failure, Kind
@@ -27,23 +27,14 @@ from .registration import Registration
 from .rejection_log import Rejections
 from .shared import Shared
 from .state import State
-from .throttle import MIN_WAIT, Throttle
+from .throttle import Throttle
 from .ticket import Refusal, Running, Ticket
 from .timers import Timers
 from .view import Reporting, View, offline_view
 
 # The seconds between requests for a permit, while they get no answer.
 _UNANSWERED_PAUSE = 1
-
-
-def _no_lease() -> None:
-    return None
-
-
-class Lease:
-    """The handles of a circuit share this, and its running calls have a handle."""
-
-    __slots__ = ("__weakref__",)
+_NO_TICKETS: Iterator[Ticket] = iter(())
 
 
 class Gate:
@@ -63,28 +54,27 @@ class Gate:
         self.watched = shared.standalone
         # The ticket of the fast path, or None while calls must ask `decide`. `refresh` sets it.
         self.fast: Ticket | None = None
+        # Gives that ticket to the next calls, which need not mark their context. Each step of the
+        # iterator is atomic, so they need no lock. `refresh` empties it.
+        self.plain = _NO_TICKETS
         # The last rejection, if `decide` would repeat it. `refresh` drops it.
         self.refusal: Refusal | None = None
         # The functions that wake the calls which wait for a decision.
         self.waiters: set[Callable[[], None]] = set()
         self.rejections = Rejections(self.label)
         self.backlog, self.unanswered = Backlog(), self.recorder.unanswered
-        self._lease: Callable[[], Lease | None] = _no_lease
+        # The client keeps the gate while the program has a handle of it, as each running call does.
+        self.handles = WeakSet[object]()
         self.readiness = Readiness(shared, self.state, self.registration)
 
     def __str__(self) -> str:
         return self.label
 
-    def lease(self) -> Lease:
-        """The client keeps the gate while somebody has the result."""
-        self._lease = ref(lease := self._lease() or Lease())
-        return lease
-
     def is_idle(self, now: float) -> bool:
         """Whether the client loses nothing that matters if it forgets the gate."""
         breaker, work_queue = self.state.breaker, self.shared.work_queue
         return (
-            self._lease() is None
+            not self.handles
             and (self.shared.alone or self.recorder.is_idle())
             and not (breaker and breaker.state == "open" and now < breaker.retry_at)
             and not (self.state.hold or self.permits.return_at < inf)
@@ -110,19 +100,9 @@ class Gate:
                 unanswered.cancelled, unanswered.throttle = 0, Throttle()
                 self.refresh(self.shared.now())
 
-    def on_unanswered_end(self, began: float, is_cancelled: bool) -> None:
-        """Follows a call that ends without an answer. `end` must come next."""
-        with self.shared.lock:
-            unanswered, now = self.unanswered, self.shared.now()
-            if is_cancelled and now - began >= MIN_WAIT:
-                unanswered.cancelled += 1
-                unanswered.throttle.on_cancel(began, now)
-            else:
-                unanswered.throttle.on_other_end()
-
     def on_item(self, call: Running) -> None:
         """Follows the first item of a stream, and each later one while it `must_flow`."""
-        if self.shared.pid != process_id():
+        if not self.shared.is_own[0]:
             return
         with self.shared.lock:
             now = self.shared.wake_time()
@@ -145,44 +125,27 @@ class Gate:
         is_allowed = self.shared.settings.on_unreachable == "allow" or now < self.state.view.mode_until
         return self.unanswered.throttle.is_on and not is_allowed
 
-    def succeed(self, call: Running) -> None:
-        shared = self.shared
-        draw = shared.random()
-        with shared.lock:
-            # A call that is slow, has timed out or has spanned a pause needs the general path.
-            timed = call.timed
-            if (
-                not (timed and call.has_passed_a_limit(shared.now()))
-                and call.began >= shared.stalls.resumed_at
-                and self.recorder.count_quietly(call.ticket, draw)
-            ):
-                call.counted = "successes"
-                if timed:
-                    self.timers.remove(call)
-                return
-        self.end(call, "successes", None, draw)
-
-    def fail_quietly(self, ticket: Ticket, began: float, failure: Failure, draw: float) -> bool:
-        """Adds a failure to the streak if it changes no decision, and returns whether it did.
-
-        Use this only for a call that `Timers` does not watch.
-        """
-        shared, stalls = self.shared, self.shared.stalls
-        # A call that began before a fork is reported by the parent.
-        if shared.pid != process_id():
+    def _end_quietly(
+        self, call: Running, kind: Kind, failure: Failure | None, draw: float, now: float
+    ) -> bool:
+        """Counts a call on a fast path if it changes no decision, and returns whether it did."""
+        recorder, stalls = self.recorder, self.shared.stalls
+        is_late = now >= call.fail_at or now >= call.slow_at or call.was_slow or call.counted
+        if is_late or call.began < stalls.resumed_at or call.first_item_at is not None:
             return False
-        with shared.lock:
-            streak, now = self.recorder.streak, shared.now()
-            # Only the general path excuses a failure by a stall, or gives it the class of a type.
-            return (
-                streak is not None
-                and ticket is streak.ticket
-                and stalls.resumed_at <= began
-                and now < stalls.trusted_until
-                and not (failure.error_class == TIMEOUT and stalls.stalled(began, now, None, 0))
-                and not (failure.types and self.recorder.class_of(failure) != failure.error_class)
-                and streak.add_failure(failure, draw, began, now)
+        # Only the general path knows client errors, tells an outer call, excuses a timeout by lost
+        # time, and gives a failure the class of its type.
+        if failure:
+            failure.duration = now - call.began
+            is_special: object = (
+                call.slot_owner
+                or now >= stalls.trusted_until
+                or (failure.error_class == TIMEOUT and call.lost_its_time(stalls, now))
+                or (failure.types and recorder.class_of(failure) != failure.error_class)
             )
+        else:
+            is_special = kind != "successes" or call.client_error or call.unrun
+        return not is_special and recorder.count_quietly(call.ticket, failure, draw, now)
 
     def end(self, call: Running, kind: Kind, failure: Failure | None, draw: float) -> None:
         """Counts the end of a call, unless the call has been counted already.
@@ -190,15 +153,22 @@ class Gate:
         `draw` is the random number that samples the call. After a try on a quiet path, it must be
         the same number. Otherwise a share of 0.1 would sample only 0.01 of the calls.
         """
-        if self.shared.pid != process_id():
+        if not self.shared.is_own[0]:
             return  # The call began before a fork, and the parent reports it.
-        # Only the general path tells a `slot_owner`, checks for lost time, and knows streams.
-        if failure and call.first_item_at is None and not (call.timed or call.counted or call.slot_owner):
-            excusable = failure.error_class == TIMEOUT and (call.waited or call.loop)
-            if not excusable and self.fail_quietly(call.ticket, call.began, failure, draw):
+        with self.shared.lock:
+            call.ended, now, shown = True, self.shared.now(), kind
+            if kind == "successes":
+                # It does not show that the dependency works if it is late, refused or never ran.
+                shown = call.counted or ("ignored" if call.client_error or call.unrun else kind)
+            self.load.end(call, call.latency(now), shown, failure)
+            # An old stream that ends well does not show that new calls get answers.
+            if failure or (kind != "ignored" and call.first_item_at is None):
+                self.on_answer()
+            elif not call.has_delivered:
+                self.unanswered.on_no_answer(call, now)
+            if self._end_quietly(call, kind, failure, draw, now):
                 call.counted = kind
                 return
-        with self.shared.lock:
             now = self.shared.wake_time()
             # First move the quietly counted calls into the next report, so that the order is kept.
             self.recorder.settle(now)
@@ -208,7 +178,6 @@ class Gate:
                 self.timers.check(call, now)
             if not call.counted:
                 self.recorder.count_end(call, kind, failure, draw, now)
-            self.timers.remove(call)
             self.refresh(now)
             # Other calls can be waiting for the end of this probe.
             if call.probes:
@@ -221,6 +190,7 @@ class Gate:
     def check(self, now: float) -> float:
         """Does the work that time alone causes, and returns when to call this method again."""
         self.recorder.settle(now)
+        self.load.expire(now)
         self.timers.check_all(now)
         if now >= self.permits.return_at:
             self.permits.give_back(now)
@@ -240,10 +210,31 @@ class Gate:
             steady = admits_all and self.is_settled()
         steady = steady and not self.throttles(now)
         self.fast = state.ticket if steady and self.watched else None
-        self.refusal = None
+        self.plain, self.refusal = _NO_TICKETS, None
         self.recorder.allow_quiet(steady)
         if self.rejections.cause:
             self._note_end_of_rejections(breaker, now)
+
+    def allow_plain_calls(self) -> None:
+        """Follows the start of a call that has found `plain` empty. It takes the client's lock."""
+        with self.shared.lock:
+            view, report = self.state.view, self.state.report
+            # A plain call does not check whether it is slow, or the last one before a report.
+            if self.fast and not (view.sheds or view.slow or report.every_calls < inf):
+                count = self.load.gap_after_mark() if report.load else self.recorder.capacity
+                self.plain = repeat(self.fast, count)
+
+    def note_nesting(self) -> None:
+        """Makes all later calls mark their context, because a call has found an outer one."""
+        self.load.nests, self.plain = True, _NO_TICKETS
+
+    def rest(self) -> None:
+        """Leaves the busy circuits. The fast paths end, because they would not add it again."""
+        self.shared.work_queue.busy.discard(self.key)
+        self.plain = _NO_TICKETS
+        self.recorder.allow_quiet(False)
+        if self.recorder.has_news():  # A call has begun meanwhile.
+            self.shared.work_queue.busy.add(self.key)
 
     def is_settled(self) -> bool:
         """Whether a node works, and no call waits for it, so that the view alone can decide."""
@@ -258,7 +249,7 @@ class Gate:
             choice = self.state.offline_choice()
             admits_all = choice == "allow" or (choice == "local" and breaker.state == "closed")
         else:
-            is_limited = view.limit is not None or view.shed_share is not None or now < view.ramp_until
+            is_limited = view.sheds or now < view.ramp_until
             admits_all = view.admit == "all" and not (is_limited or self.state.hold)
             if now < view.ramp_until:  # No view announces the end of a ramp.
                 self.shared.work_queue.check(self.key, view.ramp_until)
@@ -309,7 +300,7 @@ class Gate:
         if "report" in message and (streamed or not state.streamed):
             state.report, state.streamed = Reporting(message["report"]), streamed
             self.recorder.report_next_success |= state.report.next_success
-            shared.work_queue.report_within(state.report.every, now)
+            shared.work_queue.set_interval(self.key, state.report.every, now)
         if view.revision >= state.view.revision:
             if renewed := state.replace_view(view):
                 self.recorder.begin_generation()
@@ -318,7 +309,7 @@ class Gate:
                 # Otherwise all clients of a large fleet would ask for a permit at once.
                 self.permits.ask_at = now + shared.random() * shared.extra_time
             self.registration.on_view(view, bool(message.get("unregistered")), now)
-            self.load.follow(view.limit, now)
+            self.load.follow(view, now)
             state.obey(message.get("suspension", {}), now)
         # A missing circuit that this client has seen before is registered by its next call.
         if "error" in message:

@@ -6,6 +6,7 @@ the package `recorder` opens and closes it.
 
 from collections.abc import Callable
 
+from .._outcome.verdict import Failure
 from .late_rounds import LateRounds
 from .probes import Probes
 from .view import OfflineRules
@@ -63,6 +64,13 @@ class OfflineBreaker:
     def inherit(self, reason: str | None, retry_at: float) -> None:
         self.enter("open", reason, retry_at)
         self.inherited = True
+
+    def count_for_rate(self, rules: OfflineRules, failure: Failure | None, now: float) -> None:
+        """Opens a closed breaker if this call takes its failure rate to the threshold."""
+        if self.state == "closed":
+            self.window.add(1, bool(failure), rules, now)
+            if self.window.reaches(rules):
+                self.enter("open", failure.reason if failure else "too many calls fail", now + rules.open)
 
     def state_at(self, now: float) -> str:
         if now >= self.retry_at:

@@ -5,7 +5,7 @@ encoded: each number is 4 times the length of a run, plus 1 for failures or 2 fo
 """
 
 import re
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Mapping
 from itertools import islice
 from math import inf
@@ -16,6 +16,8 @@ from .fact_list import FactList
 from .view import Reporting
 
 KINDS: tuple[Kind, ...] = ("failures", "successes", "slow", "ignored", "rejected")
+_RUNS = ("leading_successes", "leading_failures", "longest_failures", "trailing_failures")
+_ZEROS: dict[str, int] = dict.fromkeys((*KINDS, *_RUNS), 0)
 _MAX_COUNT = 1_000_000_000
 _MAX_CLASSES = _MAX_STATUSES = 16
 # A longer order is left out of the report. The cluster then estimates it.
@@ -28,15 +30,19 @@ _RUN = re.compile(b"\0+|\1+")
 
 def total_successes(summary: Mapping[str, int], streams: Mapping[str, int]) -> int:
     """In the totals, a stream counts at its end, and not with its first item."""
-    return summary["successes"] - streams.get("first_items", 0) + streams.get("completed", 0)
+    return summary.get("successes", 0) - streams.get("first_items", 0) + streams.get("completed", 0)
+
+
+def _nonzero(counts: dict[str, int]) -> dict[str, int]:
+    return {name: count if count < _MAX_COUNT else _MAX_COUNT for name, count in counts.items() if count}
 
 
 class Tally:
     """Sums up a sequence of calls: their counts, their failures by class, and their order."""
 
     def __init__(self) -> None:
-        self.counts: Counter[str] = Counter()
-        self.classes: Counter[str] = Counter()
+        self.counts = _ZEROS.copy()
+        self.classes: dict[str, int] = {}
         self.order: list[int] = []
         # Whether some calls were added without their order, so that no order can be reported.
         self.lacks_order = False
@@ -90,7 +96,7 @@ class Tally:
 
     def _count_class(self, error_class: str, count: int) -> None:
         if count and error_class and (error_class in self.classes or len(self.classes) < _MAX_CLASSES):
-            self.classes[error_class] += count
+            self.classes[error_class] = self.classes.get(error_class, 0) + count
 
     def _extend_order(self, code: int, count: int) -> None:
         if self.order and self.order[-1] % 4 == code:
@@ -100,19 +106,14 @@ class Tally:
 
     def to_json(self, sample: Tally | None, with_order: bool) -> Json:
         """Returns the fields of an item. `sample` has the calls for the field of that name."""
-        summary = Counter({kind: min(count, _MAX_COUNT) for kind, count in self.counts.items() if count})
-        fields: Json = {"summary": summary, "classes": self.classes}
+        fields: Json = {"summary": _nonzero(self.counts), "classes": self.classes}
         if sample:
-            counts = sample.counts
-            fields["sample"] = +Counter(calls=sample.calls, failures=counts["failures"], slow=counts["slow"])
+            failures, slow = sample.counts["failures"], sample.counts["slow"]
+            fields["sample"] = _nonzero({"calls": sample.calls, "failures": failures, "slow": slow})
         # The order describes the period if the item has one, and else the item's own calls.
         ordered = sample or self
-        if (
-            with_order
-            and not ordered.lacks_order
-            and len(ordered.order) <= _MAX_RUNS
-            and ordered.calls < 2**30
-        ):
+        fits = len(ordered.order) <= _MAX_RUNS and ordered.calls < 2**30
+        if with_order and fits and not ordered.lacks_order:
             fields["order"] = ordered.order
         return fields
 
@@ -129,7 +130,7 @@ class Item:
         # The successes with a status from 400 to 499, by that status.
         self.client_errors: dict[int, int] = {}
         # The counters `first_items`, `completed` and `broken`.
-        self.streams: Counter[str] = Counter()
+        self.streams: dict[str, int] = defaultdict(int)
         # Whether the item has a slow call, or the end of one. Only then is `results` reported.
         self.has_slow = False
         # Whether the item takes no further outcome. A probe has an item of its own.
@@ -149,7 +150,18 @@ class Item:
         self.failure = failure or self.failure
 
     def is_empty(self) -> bool:
-        return not (self.summary.counts or self.has_slow or self.streams)
+        return not (self.summary.counts != _ZEROS or self.has_slow or self.streams)
+
+    def add_totals(self, other: Item) -> None:
+        """Keeps classes and facts too, so that the totals can tell client errors from failures."""
+        self.summary.add_totals(other.summary)
+        self.results.add_totals(other.results)
+        self.facts.extend(other.facts)
+        self.add_client_errors(other.client_errors)
+        for name, count in other.streams.items():
+            self.streams[name] += count
+        self.has_slow |= other.has_slow
+        self.failure = other.failure or self.failure
 
     def add_client_errors(self, counts: Mapping[int, int]) -> None:
         known = self.client_errors
@@ -164,7 +176,7 @@ class Item:
             item["results"] = self.results.to_json(period.results if period else None, report.order)
         # Without sampling, `consecutive` would repeat the summary.
         if self.generation != 0 and (report.share is not None or self.sampled.calls != self.results.calls):
-            item["consecutive"] = +self.sampled.counts
+            item["consecutive"] = _nonzero(self.sampled.counts)
         if self.generation is not None:
             item["generation"] = self.generation
         if self.permit:

@@ -123,11 +123,6 @@ class Probes:
             if call.began < probe.siblings_until:
                 probe.raised_at = max(probe.raised_at, call.rejected_at)
 
-    def is_cancelled_by_sibling(self, call: Running, now: float) -> bool:
-        """Whether the call is a probe whose cancellation follows the rejection of a sibling."""
-        probe = self.by_ticket.get(call.ticket)
-        return bool(probe and now - probe.raised_at <= _CAUSE_SECONDS and not call.waited_for_probe)
-
     def on_end(self, call: Running, now: float) -> None:
         """Looks for the cause of a probe's cancellation, which can make siblings wait."""
         if not (probe := self.by_ticket.get(call.ticket)):
@@ -135,7 +130,7 @@ class Probes:
         probe.ended = True
         self._hides_calls |= call.rejected_inside
         if call.cancelled:
-            if self.is_cancelled_by_sibling(call, now):
+            if now - probe.raised_at <= _CAUSE_SECONDS and not call.waited_for_probe:
                 self.siblings_wait = True
             elif probe.lost_a_sibling:
                 self._late_rounds.add(probe.round)

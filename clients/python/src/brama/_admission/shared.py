@@ -13,6 +13,7 @@ from random import Random
 from typing import Protocol
 
 from .._base.clock import program_time, real_time
+from .._base.pid import fork_flag
 from .._base.stalls import Stalls
 from .._base.wire import Json
 from .._outcome.unseen import Unseen
@@ -55,7 +56,8 @@ class Shared:
         self.alone = standalone
         # A consumer that waits for a circuit gives up when this number changes.
         self.closings = 0
-        self.pid = os.getpid()
+        # Its element 0 is false in a fork, where the copy of the client must do nothing.
+        self.is_own = fork_flag()
         # No thread holds the lock during I/O. It is reentrant, because a finalizer or a signal
         # handler can end a call.
         self.lock = lock

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from .._base.stalls import Stalls, Ticks
 from .._outcome.verdict import Kind
-from .load import Cohort
 
 if TYPE_CHECKING:
     from .probes import Probes
@@ -79,8 +78,8 @@ class Running:
     began = waited = 0.0
     # When the call becomes slow, and when it counts as timed out even if it still runs.
     slow_at = fail_at = inf
-    # Whether a timer watches these two times, and whether the call has been counted as slow.
-    timed = was_slow = False
+    # Whether the call has ended, and whether it has been counted as slow.
+    ended = was_slow = False
     # Whether a probe was cancelled, and whether the rejection of an inner call has failed it.
     cancelled = rejected_inside = False
     # Set for a probe, and for a call that a half-open circuit has rejected.
@@ -91,8 +90,14 @@ class Running:
     waited_for_probe = False
     # The outcome as which the call was counted, or None before that. A call counts once.
     counted: Kind | None = None
-    # Where the call takes its slot, or `SHARED_SLOT` for an inner call.
-    cohort: Cohort | None = None
+    # Whether the call runs inside another call of its circuit, and so takes no slot.
+    is_inner = False
+    # Whether the end of the call is a measurement for the load. A stream's first item replaces it.
+    counts_for_load = True
+    # Whether the call counts as unanswered while it runs, and whether it has delivered anything.
+    is_waiting, has_delivered = True, False
+    # Whether its caller has given up on the call, in a way that counts for the throttle.
+    is_abandoned = False
     # The outer call whose slot this call shares.
     slot_owner: Running | None = None
     # The failures of the inner calls that share this call's slot.
@@ -106,6 +111,8 @@ class Running:
     task = 0
     # The id of the thread that has last asked for the call's admission.
     thread = 0
+    # The shortest limit on a stream's wait for its first item, or 0 without one.
+    first_item_limit: float | None = None
     # When a stream got its first item, and when its current wait for a later one began.
     first_item_at: float | None = None
     wait_began = -inf
@@ -119,9 +126,12 @@ class Running:
     def stop_running(self) -> None:
         """Frees the slot of a stream that has been answered, although its call goes on."""
 
-    def has_passed_a_limit(self, now: float) -> bool:
-        """Whether the call has become slow, has timed out, or has been counted already."""
-        return now >= self.fail_at or now >= self.slow_at or self.was_slow or self.counted is not None
+    def latency(self, now: float) -> float:
+        return now - self.began
+
+    def due_at(self) -> float:
+        """When a timer must look at the call."""
+        return min(self.slow_at, self.fail_at)
 
     def stalled(self, stalls: Stalls, now: float) -> float:
         return stalls.stalled(max(self.began, self.wait_began), now, self.loop, self.task)

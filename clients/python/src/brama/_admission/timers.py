@@ -3,8 +3,8 @@
 A call that hangs would otherwise never count. `fail_at` is for code that the client cannot
 interrupt. A stall delays both times: see "Stalls" in docs/internals/protocol.md.
 
-A background thread runs `check_all` when the work queue says so. All methods but `add` and
-`move` need the client's lock.
+A background thread runs `check_all` when the work queue says so. It and `check` need the client's
+lock.
 """
 
 from math import inf
@@ -27,39 +27,36 @@ class Timers:
         # No watched call becomes slow or times out before this time.
         self.next_at = inf
         self._shared, self._key, self._recorder = shared, key, recorder
-        # The watched calls, as an ordered set.
-        self._calls: dict[Running, None] = {}
+        self._load = recorder.load
 
-    def add(self, call: Running, slow_at: float, fail_at: float) -> None:
-        call.slow_at, call.fail_at, call.timed = slow_at, fail_at, True
-        self._calls[call] = None
-        if fail_at < self.next_at or slow_at < self.next_at:
-            with self._shared.lock:
-                self.next_at = min(self.next_at, slow_at, fail_at)
-                self._shared.work_queue.check(self._key, self.next_at)
+    def schedule(self, at: float) -> None:
+        """Asks for a check at this time. The call must be in a set of `Load` already."""
+        with self._shared.lock:
+            if at < self.next_at:
+                self.next_at = at
+                self._shared.work_queue.check(self._key, at)
 
     def move(self, call: Running, slow_at: float, fail_at: float, is_unread: bool = False) -> None:
-        """Replaces the times of a stream when a wait for an item begins or ends."""
-        if call.timed or slow_at < inf or fail_at < inf:
-            with self._shared.lock:
-                self.remove(call)
-                call.slow_at = call.fail_at = inf
+        """Replaces the times of a call, as when a stream begins or ends a wait for an item."""
+        if slow_at == fail_at == call.slow_at == call.fail_at == inf:
+            return
+        with self._shared.lock:
+            if not (call.counted or call.ended):
+                call.slow_at, call.fail_at = inf if call.was_slow else slow_at, fail_at
                 call.is_unread = is_unread
-                if not call.counted and min(slow_at, fail_at) < inf:
-                    self.add(call, inf if call.was_slow else slow_at, fail_at)
-
-    def remove(self, call: Running) -> None:
-        self._calls.pop(call, None)
+                if call.due_at() < inf and call not in self._load.slots:
+                    self._load.others[call] = None
+                self.schedule(call.due_at())
 
     def check_all(self, now: float) -> None:
-        # From here on, `add` takes the lock. So it schedules a call that the copy lacks.
+        # From here on, each new call asks for a check. That covers the calls that the copy lacks.
         self.next_at = inf
-        times = [self.check(call, now) for call in self._calls.copy()]
+        times = [self.check(call, now) for call in self._load.calls() if not call.counted]
         self.next_at = min([self.next_at, *times])
 
     def check(self, call: Running, now: float) -> float:
         """Counts the call if it has become slow or timed out. Returns when to check it again."""
-        if now < (at := min(call.slow_at, call.fail_at)):
+        if now < (at := call.due_at()):
             return at
         stalled = call.stalled(self._shared.stalls, now)
         if now - stalled >= call.slow_at:
@@ -72,6 +69,4 @@ class Timers:
                 self._recorder.count_end(call, "successes", None, self._shared.random(), now)
             else:
                 self._recorder.count_end(call, "failures", _OVERDUE, self._shared.random(), now)
-        if (at := min(call.slow_at, call.fail_at)) == inf:
-            self.remove(call)
-        return max(at + stalled, now + _RECHECK)
+        return max(call.due_at() + stalled, now + _RECHECK)

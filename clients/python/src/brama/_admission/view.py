@@ -91,6 +91,8 @@ class View:
         # Whether the shedding is a stop.
         self.down = bool(rejection.get("down"))
         self.limit: Json | None = view.get("limit")
+        # Whether calls can be shed, by a share or by a limit.
+        self.sheds = shedding is not None or self.limit is not None
         # A call that runs for this many seconds counts as slow. 0 means that no call does.
         self.slow = seconds(view, "slow_ms")
         # How many failures in a row begin a hold, among those that count for the general rule.
@@ -109,7 +111,7 @@ class View:
         view.admit, view.state, view.reason = source.admit, source.state, source.reason
         view.retry_at, view.mode_until = source.retry_at, source.mode_until
         view.ramp_until, view.shed_share, view.limit, view.down = -inf, None, None, False
-        view.only_mode = True
+        view.sheds, view.only_mode = False, True
         return view
 
     def rule_of(self, error_class: str) -> str:

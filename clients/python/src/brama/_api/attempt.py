@@ -2,16 +2,15 @@
 
 import sys
 import threading
-from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import ContextVar
 from math import inf
+from typing import Protocol
 
 from .._admission.decide import decide, reject_again
 from .._admission.gate import Gate
-from .._admission.load import SHARED_SLOT, Cohort
 from .._admission.shared import Shared
-from .._admission.ticket import OVERDUE, Caller, Running, Ticket
+from .._admission.ticket import OVERDUE, UNCOUNTED, Caller, Refusal, Running, Ticket
 from .._base.log import log
 from .._base.loops import asyncio_loop, gevent_loop, in_event_loop, in_task, visible_deadline
 from .._errors import CallTimeout, Rejected
@@ -22,7 +21,7 @@ from .._rules import Observer, Outcome, Rules
 from .._session.runtime import Runtime
 from .awaitable_detection import goes_to_await
 from .limits import Reschedule, cancel_after, interrupt_after
-from .waits import AsyncWakeup, Wakeup
+from .waits import AsyncWakeup, Wakeup, waiting
 
 # The shares of a deadline for which a call waits.
 _VIEW_SHARE, _PERMIT_SHARE = 0.1, 0.25
@@ -35,8 +34,36 @@ _OUTCOMES: dict[Kind | None, Outcome] = {"successes": "success", "failures": "fa
 _UNLIMITED = nullcontext()
 # These exceptions interrupt a block, but no time limit raises them in a task.
 _EXITS = (GeneratorExit, KeyboardInterrupt, SystemExit)
-# The calls inside which the current code runs, if they share a permit or a slot.
+# The marked calls inside which the current code runs. They share their permits and slots with it.
 outer_calls: ContextVar[tuple[Attempt, ...]] = ContextVar("brama_outer_calls", default=())
+
+
+class Binding:
+    """Connects a `Circuit` to its gate in one runtime."""
+
+    def __init__(self, runtime: Runtime, gate: Gate, rules: Rules) -> None:
+        self.runtime, self.gate, self.timeout = runtime, gate, rules.timeout
+        # The first element of `has_shortcut` says whether a `def` can run without an `Attempt`.
+        # Hooks need one, and so does a timeout with which gevent interrupts the call.
+        needs_attempt = rules.on_call or rules.telemetry or (rules.timeout and "gevent.monkey" in sys.modules)
+        self.has_shortcut = (False,) if needs_attempt else runtime.is_current
+
+    def refusal(self, now: float) -> Refusal | None:
+        """The gate's last rejection, if a call can repeat it without an `Attempt`."""
+        refusal, shared = self.gate.refusal, self.gate.shared
+        if not (refusal and self.has_shortcut[0]) or self.runtime.needs_caller or outer_calls.get():
+            return None
+        return refusal if now < refusal.until and now < shared.stalls.trusted_until else None
+
+
+class Handle(Protocol):
+    """What a call needs of its `Circuit`."""
+
+    _rules: Rules
+    # What `_bind` has last returned.
+    _cached: Binding | None
+
+    def _bind(self) -> Binding: ...
 
 
 def view_seconds(shared: Shared) -> float:
@@ -59,37 +86,17 @@ def caller_of(gate: Gate, deadline: float, now: float) -> Caller:
     )
 
 
-@contextmanager
-def waiting(gate: Gate, wakeup: Wakeup | AsyncWakeup) -> Iterator[None]:
-    """Each change of the circuit ends a wait of `wakeup` in the block."""
-    try:
-        with gate.shared.lock:
-            gate.waiters.add(wakeup.wake)
-        yield
-    finally:
-        with gate.shared.lock:
-            gate.waiters.discard(wakeup.wake)
-
-
-def outer_calls_without(left: Attempt) -> tuple[Attempt, ...]:
-    return tuple(call for call in outer_calls.get() if call is not left)
-
-
 class Attempt(Running):
     """A guarded call. A guard admits it once, and then ends it. Only the first end counts."""
 
-    ended = False
-    # Whether the call is a probe, has passed beside one, or has a slot of its own.
-    owns_slot = False
-    # The recorder's `success_mark` when the call was admitted.
-    success_mark = 0
-    # Whether the call counts as running for the status, and whether it has delivered an item.
-    _is_waiting = _has_delivered = False
-    # Whether its caller has given up on the call.
-    _is_abandoned = False
+    # Each call sets these. All other attributes have defaults, so only their users pay for them.
+    __slots__ = (
+        *("_circuit", "_runtime", "gate", "rules", "timeout", "ticket", "began", "slow_at", "fail_at"),
+        *("is_async", "loop", "task", "is_inner", "is_marked", "counts_for_load", "ended", "counted"),
+    )
+
     # Whether the call can have delivered items unseen, as a block in a generator can.
     hides_deliveries = False
-    is_async = False
     # The call's `timeout`, once the caller's block has begun.
     _block_timeout = inf
     _caller: Caller
@@ -97,39 +104,53 @@ class Attempt(Running):
     # The rest is for streams, and `Stream` maintains it.
     is_stream = False
     stream_timeout: float | None = None
-    # The shortest limit on the wait for the first item, or 0 without one.
-    first_item_limit: float | None = None
     # When the current wait passes `stream_timeout`, and since when the reader has been working.
     item_due = paused_at = inf
     # The seconds of the reader's earlier work, which count for no limit and no latency.
     reader_seconds = 0.0
 
-    def __init__(self, circuit: object, runtime: Runtime, gate: Gate, rules: Rules) -> None:
-        self._circuit, self._runtime, self.gate = circuit, runtime, gate
-        self.rules, self.timeout = rules, rules.timeout
+    def __init__(self, circuit: Handle, binding: Binding | None = None) -> None:
+        if binding is None and not ((binding := circuit._cached) and binding.runtime.is_current[0]):
+            binding = circuit._bind()
+        self._circuit, self._runtime, self.gate = circuit, binding.runtime, binding.gate
+        self.rules = rules = circuit._rules
+        self.timeout, self.ticket, self.task = rules.timeout, UNCOUNTED, 0
+        self.slow_at = self.fail_at = inf
+        self.loop = self.counted = None
+        # A marked call is in its context, so that inner calls can share its permit or its slot.
+        self.is_marked = self.is_inner = self.is_async = self.ended = False
+        self.counts_for_load = True
         if rules.telemetry:
             self._observer = rules.telemetry(circuit)
+
+    def take_over(self, call: Running) -> Attempt:
+        """Continues a call that `run_plain` has admitted, and that a timer can have counted."""
+        load = self.gate.load
+        with self.gate.shared.lock:
+            self.ticket, self.began = call.ticket, call.began
+            self.fail_at, self.counted = call.fail_at, call.counted
+            calls = load.others if call in load.others else load.slots
+            calls[self] = None
+            calls.pop(call, None)
+        return self
 
     # Admission. Each of these raises `Rejected`.
 
     def admit_at_once(self) -> bool:
         """Returns false if the call must wait."""
-        gate, timeout = self.gate, self.timeout
+        gate = self.gate
         now = self.began = gate.shared.now()
         # `gate.fast` and `gate.refusal` are cached results of the list in `decide`.
-        is_trusted = now < gate.shared.stalls.trusted_until
-        is_due = (timeout or self.rules.stream_timeout) and now >= gate.timers.next_at
-        ticket = gate.fast if is_trusted and not is_due else None
+        is_current = now < gate.shared.stalls.trusted_until and now < gate.timers.next_at
+        ticket = gate.fast if is_current else None
         # 1. Inside a probe: the call shares that probe's permit. `decide` has the further steps.
-        is_in_probe = outer_calls.get() and self._join_outer_calls()
-        if ticket and not (timeout and is_in_probe):
+        if outer_calls.get() and self._join_outer_calls() and (self.timeout or not ticket):
+            self.counts_for_load, self.is_waiting, self.slot_owner = False, False, None
+            return True
+        if ticket:
             self._start(ticket)
             return True
-        if is_in_probe:
-            self.cohort = self.slot_owner = None
-            self.success_mark = gate.recorder.success_mark
-            return True
-        if is_trusted and (refusal := gate.refusal) and now < refusal.until:
+        if is_current and (refusal := gate.refusal) and now < refusal.until:
             raise self._end_rejected(reject_again(gate, refusal, now))
         if not gate.watched:
             self._runtime.watch(gate)
@@ -140,12 +161,13 @@ class Attempt(Running):
         """Shares the slot of a running call of its circuit. Returns whether that is a probe."""
         for call in outer_calls.get():
             if call.gate is self.gate and not call.ended:
+                self.gate.note_nesting()
                 # A rejection inside an overdue sibling would cancel the probe, too.
                 if call.ticket.probe or (call.ticket is OVERDUE and self.gate.is_probing()):
-                    self.cohort = SHARED_SLOT
+                    self.is_inner = True
                     return True
                 if call._can_share_slot():
-                    self.cohort, self.slot_owner = SHARED_SLOT, call
+                    self.is_inner, self.slot_owner = True, call
         return False
 
     def _can_share_slot(self) -> bool:
@@ -154,18 +176,6 @@ class Attempt(Running):
         return self.failures_inside < (1 if state.view.down else _MAX_FAILURES_INSIDE) and (
             self.ticket is state.ticket or state.is_current(self.ticket)
         )
-
-    def take_over(self, circuit: object, runtime: Runtime, rules: Rules, cohort: Cohort | None) -> Attempt:
-        """Completes the bare object that a decorator's fast path makes for a slot or a timer."""
-        Attempt.__init__(self, circuit, runtime, self.gate, rules)
-        self.cohort, self.owns_slot = cohort, cohort is not None
-        return self
-
-    def resume(self, ticket: Ticket, began: float, success_mark: int) -> Attempt:
-        """Takes over a call that the fast path of a decorator has admitted."""
-        self.ticket, self.began, self.success_mark = ticket, began, success_mark
-        self._is_waiting = True
-        return self
 
     def admit_with(self, ticket: Ticket) -> None:
         """Admits a call that continues another one, as the request after a redirect does."""
@@ -178,12 +188,12 @@ class Attempt(Running):
         if in_task():  # No event loop stands still for as long as a probe takes.
             is_awaited = self.gate.delays_siblings() and goes_to_await()
             self._caller = self._caller._replace(probe_until=-inf, cannot_wait=is_awaited)
-        with waiting(self.gate, wakeup := Wakeup()):
+        with waiting(self.gate, self.gate.waiters, wakeup := Wakeup()):
             while (seconds := self._decide()) is not None:
                 wakeup.wait(seconds)
 
     async def wait_async(self) -> None:
-        with waiting(self.gate, wakeup := AsyncWakeup()):
+        with waiting(self.gate, self.gate.waiters, wakeup := AsyncWakeup()):
             while (seconds := self._decide()) is not None:
                 await wakeup.wait(seconds)
 
@@ -203,7 +213,7 @@ class Attempt(Running):
         if not isinstance(answer, Ticket):
             return max(answer - now, 0)
         self.waited = 0 if gate.shared.alone and first else now - self.began
-        self.began, self.owns_slot = now, answer.probe or answer is OVERDUE
+        self.began, self.is_marked = now, answer.probe or answer is OVERDUE
         self.must_flow = answer.probe or gate.state.view.down
         self._start(answer)
         return None
@@ -215,27 +225,28 @@ class Attempt(Running):
 
     def _start(self, ticket: Ticket) -> None:
         """Begins the slot and the timers of an admitted call."""
-        gate = self.gate
-        self.ticket, self.success_mark = ticket, gate.recorder.success_mark
-        self._is_waiting = True
-        gate.unanswered.running.append(None)
-        if gate.state.report.load:
-            self._count_as_running()
-        # What can be cancelled fails by `limit`, with an exception for its caller.
-        timeout, slow = None if self.is_async else self.timeout, gate.state.view.slow
-        if timeout or slow:
-            gate.timers.add(self, self.began + (slow or inf), self.began + (timeout or inf))
-
-    def _count_as_running(self) -> None:
-        if self.cohort is None:
-            self.cohort = self.gate.load.begin()
-        if self.cohort is not SHARED_SLOT:
-            self.owns_slot = True
-        limit = self.timeout or inf
-        if (self.timeout or self.is_async) and not self.loop:
-            limit = min(limit, visible_deadline())
-        if limit < inf:
-            self.gate.load.timeout = limit
+        gate, timeout = self.gate, self.timeout
+        load, state = gate.load, gate.state
+        self.ticket = ticket
+        # A call that can be cancelled fails by `limit` instead, with an exception for its caller.
+        if timeout and not self.is_async:
+            self.fail_at = self.began + timeout
+        if state.view.slow:
+            self.slow_at = self.began + state.view.slow
+        (load.others if self.is_inner else load.slots)[self] = None
+        gate.shared.work_queue.busy.add(gate.key)
+        if self.fail_at < gate.timers.next_at or self.slow_at < gate.timers.next_at:
+            gate.timers.schedule(self.due_at())
+        # The call takes one of the plain tickets too, so that all kinds of calls are marked alike.
+        if not (self.is_inner or next(gate.plain, None)):
+            self.is_marked |= state.report.load
+            if not self._runtime.needs_caller:
+                gate.allow_plain_calls()
+        may_be_in_trio = (timeout or self.is_async) and not self.loop
+        if may_be_in_trio and (deadline := visible_deadline()) < (timeout or inf):
+            load.timeout = deadline
+        elif timeout:
+            load.timeout = timeout
 
     # While the call runs
 
@@ -248,13 +259,14 @@ class Attempt(Running):
 
     def enter(self) -> None:
         """Until `leave`, calls of the same circuit in this context share its slot or permit."""
-        if self.owns_slot:
+        if self.is_marked:
             calls = outer_calls.get()
             outer_calls.set((*[call for call in calls if not call.ended], self) if calls else (self,))
 
     def leave(self) -> None:
-        if self.owns_slot:
-            outer_calls.set(() if outer_calls.get() == (self,) else outer_calls_without(self))
+        if self.is_marked:
+            calls = outer_calls.get()
+            outer_calls.set(() if calls == (self,) else tuple(call for call in calls if call is not self))
 
     def limit(self, awaits: bool) -> AbstractContextManager[Reschedule | None]:
         """Ends its block with `CallTimeout` at the `deadline`, unless a thread runs the block."""
@@ -279,7 +291,7 @@ class Attempt(Running):
         """In the caller's block, time alone makes the call neither slow nor a failure."""
         if self.timeout:
             self._block_timeout = self.timeout
-        if self.timed:
+        if self.due_at() < inf:
             with self.gate.shared.lock:
                 self.gate.timers.check(self, self.gate.shared.now())
                 self.slow_at = self.fail_at = inf
@@ -291,39 +303,34 @@ class Attempt(Running):
         with self.gate.shared.lock:
             if self.ended or self.counted:
                 return False
-            self.gate.timers.add(self, self.slow_at, self.gate.shared.now() + self._block_timeout)
+            self.gate.timers.move(self, self.slow_at, self.gate.shared.now() + self._block_timeout)
         return True
 
     def note_delivery(self) -> None:
         """An item of a stream or a part of a body is an answer."""
-        if not self._has_delivered:
-            self._has_delivered = True
-            self.end_wait()
+        if not self.has_delivered:
+            self.has_delivered, self.is_waiting = True, False
             self.gate.on_answer()
 
     def note_item(self) -> None:
         if self.ended:
             return
-        if is_first := not self._has_delivered:
+        if is_first := not self.has_delivered:
             self.stop_running()
         if (is_first or self.must_flow) and not self.client_error:
             self.gate.on_item(self)
 
     def stop_running(self) -> None:
         self.note_delivery()
-        cohort, self.cohort = self.cohort, None
-        if cohort is not None:
+        if self.counts_for_load:
             kind: Kind = self.counted or ("ignored" if self.client_error else "successes")
-            self.gate.load.end(cohort, self._latency(), kind, None, self.first_item_limit)
+            self.gate.load.end(self, self.latency(self.gate.shared.now()), kind)
+            self.counts_for_load = False
 
-    def _latency(self) -> float:
-        return min(self.gate.shared.now(), self.paused_at) - self.began - self.reader_seconds
-
-    def end_wait(self) -> None:
-        """The call no longer counts as running: it has ended, or may flow without being seen."""
-        if self._is_waiting:
-            self._is_waiting = False
-            self.gate.unanswered.end_wait()
+    def latency(self, now: float) -> float:
+        if not self.is_stream:
+            return now - self.began
+        return min(now, self.paused_at) - self.began - self.reader_seconds
 
     def duration(self) -> float:
         return self.gate.shared.now() - self.began
@@ -331,19 +338,7 @@ class Attempt(Running):
     # The end
 
     def succeed(self) -> None:
-        if self.client_error or self.first_item_at is not None:
-            self.end("successes")
-        elif not self.ended:
-            self.ended, gate = True, self.gate
-            if self.cohort is not None:
-                took = self._latency() if self.is_stream else gate.shared.now() - self.began
-                # After its `timeout`, it has counted as a failure.
-                gate.load.end(self.cohort, took, self.counted or "successes", None, self.first_item_limit)
-            self.end_wait()
-            gate.on_answer()
-            gate.succeed(self)
-            if self.rules.on_call or self._observer or self._runtime.needs_caller:
-                self._finish(_OUTCOMES.get(self.counted, "ignored"))
+        self.end("successes")
 
     def end_unrun(self) -> None:
         """Ends a call that has returned a query which has not run."""
@@ -366,10 +361,10 @@ class Attempt(Running):
             with suppress(Exception):
                 self.cancelled = is_interruption(error)
                 self.rejected_inside = is_rejection_by(str(self.gate), error)
-        works = self.gate.recorder.success_mark > self.success_mark
-        self._is_abandoned = is_interruption(error) and not (
-            isinstance(error, _EXITS) or self.hides_deliveries
-        )
+        works = self.gate.recorder.succeeded_at > self.began
+        # With a `drop_limit`, the program has said which cancellations matter.
+        is_exempt = isinstance(error, _EXITS) or self.hides_deliveries or self.rules.drop_limit
+        self.is_abandoned = not is_exempt and is_interruption(error)
         return classify_error(self.rules, error, self._hung(), works, in_block)
 
     def _hung(self) -> float:
@@ -384,27 +379,16 @@ class Attempt(Running):
 
     def abandon(self) -> None:
         """Ends a call that was cancelled without an exception."""
-        self.cancelled = self._is_abandoned = True
+        self.cancelled, self.is_abandoned = True, self.rules.drop_limit is None
         if not self.ended:
             self.end(*classify_abandoned(self.rules, self._hung()))
 
-    def end(self, kind: Kind, failure: Failure | None = None, draw: float | None = None) -> None:
-        """`draw` is the random number with which a fast path has declined the call, if any."""
+    def end(self, kind: Kind, failure: Failure | None = None) -> None:
         if not self.ended:
             self.ended = True
-            # These successes have not shown that the dependency works.
-            shown: Kind = "ignored" if kind == "successes" and (self.client_error or self.unrun) else kind
-            if self.cohort is not None:
-                self.gate.load.end(self.cohort, self._latency(), shown, failure, self.first_item_limit)
-            self.end_wait()
-            # An old stream that ends well does not show that new calls get answers.
-            if failure or (kind != "ignored" and self.first_item_at is None):
-                self.gate.on_answer()
-            elif not self._has_delivered:
-                # With a `drop_limit`, the program has said which cancellations matter.
-                self.gate.on_unanswered_end(self.began, self._is_abandoned and self.rules.drop_limit is None)
-            self.gate.end(self, kind, failure, self.gate.shared.random() if draw is None else draw)
-            self._finish(_OUTCOMES.get(self.counted, "ignored"))
+            self.gate.end(self, kind, failure, self.gate.shared.random())
+            if self.rules.on_call or self.rules.telemetry or self._runtime.needs_caller:
+                self._finish(_OUTCOMES.get(self.counted, "ignored"))
 
     def _finish(self, outcome: Outcome, rejected: Rejected | None = None) -> None:
         if self._observer:

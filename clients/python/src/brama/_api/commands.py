@@ -4,7 +4,7 @@ import time
 from urllib.parse import quote
 
 from .._admission.gate import Gate
-from .._admission.outcomes import total_successes
+from .._admission.outcomes import KINDS, total_successes
 from .._base.clock import real_time
 from .._base.wire import Json, seconds
 from .._errors import ClusterError
@@ -34,7 +34,8 @@ def status(runtime: Runtime, gate: Gate) -> Json:
         gate.check(now := runtime.shared.now())
         count = max((run.failures for run in gate.state.runs.values()), default=0)
         old = gate.recorder.buffer.old
-        totals = dict(old.summary.counts, successes=total_successes(old.summary.counts, old.streams))
+        totals: Json = {kind: old.summary.counts[kind] for kind in KINDS}
+        totals["successes"] = total_successes(totals, old.streams)
         state = gate.state.name_at(now)
         replicated = "healthy" if state == "closed" else "down"
         condition = "failing" if count and state == "closed" else replicated

@@ -2,49 +2,42 @@
 
 import inspect
 import re
+import sys
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from functools import partial, wraps
 from math import inf
 from types import CoroutineType
-from typing import Any, Protocol
+from typing import Any
 
 from .._admission.decide import reject_again
-from .._admission.gate import Gate
-from .._base.loops import asyncio_loop, has_own_limits, in_task
+from .._admission.outcomes import SUCCEEDED
+from .._admission.ticket import Running
+from .._base.loops import asyncio_loop, in_task
 from .._errors import Rejected
 from .._outcome.classifier import classify_error
-from .._rules import Rules
-from .._session.runtime import Runtime
-from . import attempt as _attempt
-from .attempt import Attempt, outer_calls_without
+from .attempt import Attempt, Handle, outer_calls
 from .awaitable_detection import goes_to_await
 from .lazy_results import FINISHED, Deferred, Followed, follow, resolved, run_async
 from .parts import run_part
 
 Function = Callable[..., Any]
-_allocate = object.__new__
+_get_outer_calls = outer_calls.get
 _UNARY_RPC = re.compile(r"grpc\.aio\..*UnaryMultiCallable")
 _AWAITABLE_TYPE = re.compile("Awaitable|Coroutine|RequestContextManager|^ResponseT$")
 
 
-class Guard(Protocol):
-    """What a decorator needs of its circuit."""
-
-    _runtime: Callable[[], Runtime]
-    _rules: Rules
-    # The gate of its last call.
-    _cached: Gate | None
-
-    def _begin(self) -> Attempt: ...
+class NotPlain:
+    """What `run_plain` returns if it has not made the call."""
 
 
 def run(attempt: Attempt, function: Function, args: Any, kwargs: Any, awaited: bool = False) -> Any:
     """Makes an admitted call. `awaited` says that the client itself awaits the result."""
-    if attempt.timeout:
+    # Only gevent can interrupt a plain function.
+    if attempt.timeout and "gevent.monkey" in sys.modules:
         result = run_part(attempt, lambda: function(*args, **kwargs))
     else:
-        if owns_slot := attempt.owns_slot:
+        if is_marked := attempt.is_marked:
             attempt.enter()
         try:
             result = function(*args, **kwargs)
@@ -52,7 +45,7 @@ def run(attempt: Attempt, function: Function, args: Any, kwargs: Any, awaited: b
             attempt.raised(error)
             raise
         finally:
-            if owns_slot:
+            if is_marked:
                 attempt.leave()
     if type(result) not in FINISHED:
         return follow(attempt, result, awaited=awaited)
@@ -60,7 +53,60 @@ def run(attempt: Attempt, function: Function, args: Any, kwargs: Any, awaited: b
     return result
 
 
-def decorate(circuit: Guard, function: Any, fallback: Function | None) -> Any:
+def run_plain(circuit: Handle, function: Function, args: Any, kwargs: Any) -> Any:
+    """Makes a call that needs no decision, mark or hook, as most do. Else it returns `NotPlain`.
+
+    Such a call only registers as running, and a success that changes no decision takes no lock.
+    Each step here is a measurable part of a call's cost.
+    """
+    if (binding := circuit._cached) is None or not binding.has_shortcut[0] or _get_outer_calls():
+        return NotPlain
+    gate, fail_at = binding.gate, inf
+    if (ticket := next(gate.plain, None)) is None:
+        return NotPlain
+    shared, load, recorder = gate.shared, gate.load, gate.recorder
+    began = shared.now()
+    if began >= (stalls := shared.stalls).trusted_until or began >= (timers := gate.timers).next_at:
+        return NotPlain
+    running = Running()
+    running.ticket, running.began = ticket, began
+    load.slots[running] = None
+    if timeout := binding.timeout:
+        load.timeout = timeout
+        running.fail_at = fail_at = began + timeout
+        if fail_at < timers.next_at:
+            timers.schedule(fail_at)
+    try:
+        result = function(*args, **kwargs)
+    except Exception as error:
+        took, works = shared.now() - began, recorder.succeeded_at > began
+        kind, failure = classify_error(circuit._rules, error, took, works)
+        gate.end(running, kind, failure, shared.random())
+        raise
+    except BaseException as error:
+        Attempt(circuit, binding).take_over(running).raised(error)
+        raise
+    if type(result) not in FINISHED:
+        return follow(Attempt(circuit, binding).take_over(running), result)
+    # The call leaves its slot before it reads the clock. So if it is in time, no timer can see it.
+    has_lost_slot, now, draw = load.slots.pop(running, True), shared.now(), shared.random()
+    # This repeats `Recorder.count_quietly` and `Load.end`, for the case that needs no lock.
+    if (
+        not has_lost_slot
+        and now < fail_at
+        and began >= stalls.resumed_at
+        and (not load.timed_out or now - began <= load.timed_out)
+        and draw >= recorder.share
+        and ticket is recorder.quiet
+    ):
+        recorder.calls.append(SUCCEEDED)
+        load.success, recorder.succeeded_at = now - began, now
+        return result
+    gate.end(running, "successes", None, draw)
+    return result
+
+
+def decorate(circuit: Handle, function: Any, fallback: Function | None) -> Any:
     if isinstance(function, classmethod | staticmethod):
         return type(function)(decorate(circuit, function.__func__, fallback))
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
@@ -69,10 +115,11 @@ def decorate(circuit: Guard, function: Any, fallback: Function | None) -> Any:
     return wraps(function)((_guard_async if is_async else _guard)(circuit, function, fallback))
 
 
-def _guard_async(circuit: Guard, function: Function, fallback: Function | None) -> Function:
+def _guard_async(circuit: Handle, function: Function, fallback: Function | None) -> Function:
     async def guarded(*args: Any, **kwargs: Any) -> Any:
-        attempt = circuit._begin()
-        attempt.has_fallback = fallback is not None
+        attempt = Attempt(circuit)
+        if fallback is not None:
+            attempt.has_fallback = True
         attempt.join_task()
         try:
             if not attempt.admit_at_once():
@@ -86,11 +133,12 @@ def _guard_async(circuit: Guard, function: Function, fallback: Function | None) 
     return guarded
 
 
-def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Function:
+def _guard(circuit: Handle, function: Function, fallback: Function | None) -> Function:
     """The caller can await a `def`. Then it must wait and fall back as an `async def` does."""
     is_rpc = bool(_UNARY_RPC.fullmatch(f"{type(function).__module__}.{type(function).__name__}"))
     is_declared = is_rpc or _declares_awaitable(function)
-    # The type of all its results so far. `Awaitable` if all were awaited, else `object` for a mix.
+    # The type of all its results so far. `Awaitable` if all were awaited, `object` for a mix or
+    # for plain values.
     returned: type | None = None
 
     async def call_after_wait(attempt: Attempt, args: Any, kwargs: Any) -> Any:
@@ -103,96 +151,17 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
         return noted(run(attempt, function, args, kwargs, awaited=True))
 
     def guarded(*args: Any, **kwargs: Any) -> Any:
-        # A call of a steady circuit gets an `Attempt` only if its slot, timer or end needs one.
-        # `gate.fast` and `gate.refusal` are cached results of the list in `decide`.
-        nonlocal returned
-        runtime, gate, rules = circuit._runtime(), circuit._cached, circuit._rules
-        shared = runtime.shared
-        if (
-            gate is None
-            or gate.shared is not shared
-            or (began := shared.now()) >= shared.stalls.trusted_until
-            or rules.on_call
-            or rules.telemetry
-            or rules.stream_timeout
-            or runtime.needs_caller
-        ):
-            return admit_and_run(args, kwargs)
-        outer = _attempt.outer_calls  # cloudpickle could not copy it as a global.
-        if (ticket := gate.fast) is None or gate.state.view.slow:
-            if (refusal := gate.refusal) and began < refusal.until and fallback is None and not outer.get():
-                raise reject_again(gate, refusal, began)
-            return admit_and_run(args, kwargs)
-        recorder, timeout, has_slot = gate.recorder, rules.timeout, gate.state.report.load
-        mark, fail_at = recorder.success_mark, inf
-        call = cohort = None
-        if has_slot or timeout:
-            if outer.get() or (timeout and (began >= gate.timers.next_at or has_own_limits())):
-                return admit_and_run(args, kwargs)
-            # Until `take_over`, it has only what an inner call and the timers read.
-            call = _allocate(Attempt)
-            call.gate, call.ticket, call.began = gate, ticket, began
-            if timeout:
-                gate.timers.add(call, inf, fail_at := began + timeout)
-            if has_slot:
-                cohort, token = gate.load.begin(), outer.set(calls := (call,))
-                if timeout:
-                    gate.load.timeout = timeout
-        (unanswered := gate.unanswered).running.append(None)
-        try:
-            result = function(*args, **kwargs)
-        except BaseException as error:
-            if call:
-                call.take_over(circuit, runtime, rules, cohort).resume(ticket, began, mark).raised(error)
-                raise
-            if not isinstance(error, Exception):  # The call can be abandoned.
-                Attempt(circuit, runtime, gate, rules).resume(ticket, began, mark).raised(error)
-                raise
-            kind, failure = classify_error(rules, error, shared.now() - began, recorder.success_mark > mark)
-            draw = shared.random()
-            if failure and gate.fail_quietly(ticket, began, failure, draw):
-                unanswered.end_wait()
-                gate.on_answer()
-            else:
-                Attempt(circuit, runtime, gate, rules).resume(ticket, began, mark).end(kind, failure, draw)
-            raise
-        finally:
-            if call is not None and has_slot:
-                if outer.get() is calls:
-                    outer.reset(token)
-                else:  # A call has begun inside, and goes on.
-                    outer.set(outer_calls_without(call))
-        if is_finished := type(result) in FINISHED:
-            returned, draw = object, shared.random()
-            with shared.lock:
-                now = shared.now()
-                is_late = began < shared.stalls.resumed_at or now >= fail_at
-                if not is_late and recorder.count_quietly(ticket, draw):
-                    unanswered.end_wait()
-                    gate.on_answer()
-                    if call is not None:
-                        call.ended = True
-                        gate.timers.remove(call)
-                        if cohort is not None:
-                            gate.load.end(cohort, now - began, "successes")
-                    return result
-        attempt = (
-            call.take_over(circuit, runtime, rules, cohort)
-            if call
-            else Attempt(circuit, runtime, gate, rules)
-        )
-        attempt.resume(ticket, began, mark)
-        if not is_finished:
-            return noted(follow(attempt, result))
-        if is_late:
-            attempt.succeed()
-        else:
-            attempt.end("successes", None, draw)
-        return result
+        if (result := run_plain(circuit, function, args, kwargs)) is not NotPlain:
+            return result if returned is object else noted(result)
+        binding = circuit._cached if fallback is None else None
+        if binding and (refusal := binding.refusal(now := binding.gate.shared.now())):
+            raise reject_again(binding.gate, refusal, now)
+        return admit_and_run(args, kwargs)
 
     def admit_and_run(args: Any, kwargs: Any) -> Any:
-        attempt = circuit._begin()
-        attempt.has_fallback = fallback is not None
+        attempt = Attempt(circuit)
+        if fallback is not None:
+            attempt.has_fallback = True
         try:
             if not attempt.admit_at_once():
                 if in_task() and is_awaited():
@@ -213,6 +182,9 @@ def _guard(circuit: Guard, function: Function, fallback: Function | None) -> Fun
 
     def noted(result: Any) -> Any:
         nonlocal returned
+        if type(result) in FINISHED:
+            returned = object
+            return result
         kind = result.__class__ if type(result) is Followed else type(result)
         if type(result) is Followed and hasattr(kind, "__await__") and not issubclass(kind, Coroutine):
             kind = Awaitable

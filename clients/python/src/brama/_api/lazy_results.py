@@ -14,7 +14,8 @@ from typing import Any
 from weakref import proxy
 
 from .._outcome.failure import is_failure_status
-from .._outcome.results import is_of_a_database, shape_of
+from .._outcome.results import Shape, is_of_a_database, shape_of
+from .._outcome.type_cache import cached_by_type
 from .._outcome.unseen import AWAIT_IT
 from .attempt import Attempt
 from .awaitable_detection import goes_to_await
@@ -23,8 +24,10 @@ from .parts import Owner, await_part
 from .responses import end_with_result, judge
 from .streams import Stream
 
-# The results of most calls, for a quick check.
-FINISHED = frozenset({type(None), bool, int, float, str, bytes, dict, list, tuple})
+# The types of results that need no closer look. It grows with the types that a program returns.
+FINISHED = {type(None), bool, int, float, str, bytes, dict, list, tuple}
+_MAX_FINISHED = 512
+_OF_LAZY_RESULTS = ("__await__", "__aenter__", "__enter__", "__next__", "add_done_callback")
 
 
 def follow(attempt: Attempt, result: Any, is_block: bool = False, awaited: bool = False) -> Any:
@@ -50,9 +53,17 @@ def follow(attempt: Attempt, result: Any, is_block: bool = False, awaited: bool 
         return Followed(attempt, result)
     else:
         end_with_result(attempt, result)
+        _learn_if_finished(kind)
         if awaitable:
             attempt.gate.shared.unseen.warn(kind, attempt.gate, AWAIT_IT)
     return result
+
+
+@cached_by_type
+def _learn_if_finished(kind: type) -> None:
+    is_lazy = shape_of(kind) != Shape(kind) or any(hasattr(kind, name) for name in _OF_LAZY_RESULTS)
+    if not is_lazy and len(FINISHED) < _MAX_FINISHED:
+        FINISHED.add(kind)
 
 
 def _unstarted(attempt: Attempt) -> Stream:
@@ -78,7 +89,7 @@ def _follow_rpc(attempt: Attempt, call: Any) -> Any:
     if hasattr(call, "__next__"):
         observe(Stream(attempt, "successes"), call)
     elif is_async_stream:
-        attempt.end_wait()  # The client does not see the messages that `read()` takes.
+        attempt.is_waiting = False  # The client does not see the messages that `read()` takes.
     has_limit = attempt.timeout or (is_async_stream and attempt.rules.stream_timeout)
     if has_limit and not hasattr(call, "exception"):
         return Followed(attempt, call)
@@ -145,6 +156,7 @@ async def run_async(attempt: Attempt, start: Callable[[], Awaitable[Any]]) -> An
         return follow(attempt, result)
     else:
         end_with_result(attempt, result)
+        _learn_if_finished(type(result))
     return result
 
 
@@ -220,7 +232,7 @@ def _note_step(owner: Owner, value: object) -> None:
     if isinstance(owner, Stream):
         owner.note_item()
     elif not is_of_a_database(value):
-        owner.attempt.end_wait()
+        owner.attempt.is_waiting = False
 
 
 def _end_iteration(owner: Owner, error: BaseException, thrown: object) -> None:
@@ -279,7 +291,7 @@ class Followed(_Awaitable):
         entered = await await_part(self._attempt, self._target.__aenter__)
         self._attempt.enter()
         if not is_of_a_database(self._target, entered):
-            self._attempt.end_wait()
+            self._attempt.is_waiting = False
         # The block of a request reads its response. In any other, the time is the caller's own.
         if not isinstance(self._target, Coroutine):
             self._attempt.begin_block()

@@ -2,8 +2,10 @@
 
 import sys
 import threading
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 
+from .._admission.gate import Gate
 from .._base.loops import asyncio_loop, trio_token
 
 
@@ -45,3 +47,15 @@ class AsyncWakeup:
             with self._library.move_on_after(max(seconds, 0)):
                 await self._event.wait()
         self._event = self._library.Event()
+
+
+@contextmanager
+def waiting(gate: Gate, waiters: set[Callable[[], None]], wakeup: Wakeup | AsyncWakeup) -> Iterator[None]:
+    """Adds `wakeup` to these waiters, so that each change of the circuit ends its wait."""
+    try:
+        with gate.shared.lock:
+            waiters.add(wakeup.wake)
+        yield
+    finally:
+        with gate.shared.lock:
+            waiters.discard(wakeup.wake)

@@ -1,11 +1,14 @@
 """The clocks, in seconds. Tools such as freezegun replace `time.monotonic` in all modules."""
 
 import time
+from collections.abc import Callable
 from functools import partial
+from types import MethodType
 
 # Deadlines of the network must pass, also while the time of a test stands still.
 if hasattr(time, "clock_gettime"):
-    real_time = partial(time.clock_gettime, time.CLOCK_MONOTONIC)
+    # A bound method is quicker to call than a `partial`.
+    real_time: Callable[[], float] = MethodType(time.clock_gettime, time.CLOCK_MONOTONIC)
 else:
     real_time = partial(time.monotonic)
 

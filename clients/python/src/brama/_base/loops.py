@@ -35,12 +35,6 @@ def in_event_loop() -> bool:
     return in_task() or bool(gevent_loop())
 
 
-def has_own_limits() -> bool:
-    """Whether trio or gevent runs this code. Only they have time limits for a plain function."""
-    modules = sys.modules
-    return ("trio" in modules or "gevent.monkey" in modules) and bool(trio_token() or gevent_loop())
-
-
 def visible_deadline() -> float:
     """The seconds until the caller is cancelled. Only trio tells that."""
     if not trio_token():

@@ -1,38 +1,42 @@
-"""The id of this process, which tells a guarded call that it runs in a fork.
+"""Tells a guarded call that it runs in a fork.
 
-Some servers, such as uWSGI, fork without Python's hooks. So each call must ask, but the system call
-would be a sixth of its cost. Linux can clear a page in each fork, and such a page caches the id.
+Some servers, such as uWSGI, fork without Python's hooks. So each call must ask, but `getpid` would
+be a sixth of its cost. Linux can clear a page in each fork, so a flag in such a page answers.
 """
 
 import os
 import sys
 from contextlib import suppress
+from typing import Any
 
 # Python has no name for this advice of Linux 4.14.
 _MADV_WIPEONFORK = 18
 
 
-def _page_that_forks_clear() -> memoryview[int] | None:
-    if sys.platform != "linux":
-        return None
-    with suppress(ImportError, OSError):
-        import mmap
+class _PidFlag:
+    """Stands in for the page on other systems."""
 
-        page = mmap.mmap(-1, mmap.PAGESIZE, flags=mmap.MAP_PRIVATE)
-        page.madvise(_MADV_WIPEONFORK)
-        try:
-            page.madvise(-1)
-        except OSError:  # An emulator that accepts any advice, such as an old QEMU, follows none.
-            return memoryview(page).cast("i")
-    return None
+    _pid = 0
+
+    def __getitem__(self, _index: int) -> bool:
+        return self._pid == os.getpid()
+
+    def __setitem__(self, _index: int, value: bool) -> None:
+        self._pid = os.getpid() if value else 0
 
 
-_page = _page_that_forks_clear()
+def fork_flag() -> Any:
+    """Returns an object whose element 0 is true until the program clears it or forks."""
+    flag: Any = _PidFlag()
+    if sys.platform == "linux":
+        with suppress(ImportError, OSError):
+            import mmap
 
-
-def process_id() -> int:
-    if _page is None:
-        return os.getpid()
-    if not (pid := _page[0]):
-        pid = _page[0] = os.getpid()
-    return pid
+            page = mmap.mmap(-1, mmap.PAGESIZE, flags=mmap.MAP_PRIVATE)
+            page.madvise(_MADV_WIPEONFORK)
+            try:
+                page.madvise(-1)
+            except OSError:  # An emulator that accepts any advice, as old QEMUs do, follows none.
+                flag = page
+    flag[0] = True
+    return flag

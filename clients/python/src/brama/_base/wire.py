@@ -6,6 +6,7 @@ from typing import Any
 Json = dict[str, Any]
 # The scope and the identifier of a circuit.
 Key = tuple[str | None, str]
+_to_json = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), check_circular=False).encode
 
 
 def key_of(name: Json) -> Key:
@@ -18,11 +19,13 @@ def seconds(message: Json, field: str, default: float = 0) -> float:
 
 
 def encode(value: object) -> bytes:
-    return json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode(errors="replace")
+    return _to_json(value).encode(errors="replace")
 
 
 def decode(data: bytes) -> Json:
-    value = json.loads(data, object_pairs_hook=lambda pairs: {k: v for k, v in pairs if v is not None})
+    # A null counts as a missing field. Nodes rarely send one, and the hook would triple the cost.
+    drop_nulls = (lambda pairs: {k: v for k, v in pairs if v is not None}) if b"null" in data else None
+    value = json.loads(data, object_pairs_hook=drop_nulls)
     if not isinstance(value, dict):
         raise ValueError("the response is no JSON object")
     return value

@@ -11,7 +11,7 @@ from typing import Any
 from .._base.log import log
 from .._rules import Rules
 from .client_errors import refusal_in
-from .facts import facts_of_group, findings_of, plain_findings
+from .facts import facts_of_group, findings_of
 from .failure import (
     TIMEOUT,
     class_of,
@@ -19,9 +19,9 @@ from .failure import (
     is_the_callers,
     is_the_dependencys,
     members,
-    plain_failure,
     text_of,
 )
+from .plain import plain_failure
 from .reason import class_name
 from .verdict import NO_FACTS, TIMED_OUT, Facts, Failure, Verdict, describe
 
@@ -39,15 +39,15 @@ def classify_error(
     """
     if not (rules.reason or rules.classify or in_block):
         try:
-            if failure := plain_failure(error):
-                facts, summary = plain_findings(error)
+            if (failure := plain_failure(error)) and not failure.summary:
+                facts, failure.summary = findings_of(error)
                 failure.facts = TIMED_OUT if failure.error_class == TIMEOUT else facts
-                failure.summary = "" if rules.reasons == "text" else summary
-                if failure.facts != NO_FACTS or error.__context__ is not None:
-                    failure.text = _text_of_client_error(error, failure.facts) or failure.text
+                failure.text = _text_of_client_error(error, failure.facts) or failure.text
         except Exception:
             failure = None
         if failure:
+            if rules.reasons == "text":
+                failure.summary = ""
             return ((rules.ignore or rules.exclude) and _filter(rules, error)) or ("failures", failure)
     if is_interruption(error) and not members(error):
         return classify_abandoned(rules, duration)
@@ -116,7 +116,7 @@ def _text_of_client_error(error: BaseException, facts: Facts) -> str:
     if refusal is None and handled is not None and not facts.status:
         with suppress(Exception):
             if (copied := str(handled).partition("\n")[0]) and copied in str(error):
-                refusal = refusal_in(findings_of(handled).facts)
+                refusal = refusal_in(findings_of(handled)[0])
     return "" if refusal is None else f"{type(error).__name__}: {refusal}".removesuffix(": ")
 
 

@@ -10,19 +10,18 @@ from datetime import timedelta
 from enum import Enum
 from http import HTTPStatus
 from itertools import islice
-from typing import Any, NamedTuple
+from typing import Any
 
 from .chains import Chain, chains_of
 from .databases import (
     bulk_numbers,
     bulk_statuses,
     cancellation_codes,
-    has_facts_in_arguments,
     number_of,
     redis_code,
 )
 from .failure import parse_retry_after, traits_of
-from .fields import BODIES, CODES, DETAILS, HEADERS, NAMES, SECONDS_OF
+from .fields import BODIES, CODES, DETAILS, HEADERS, SECONDS_OF
 from .reading import Part, Reading, parts_of
 from .summary import summary_of
 from .verdict import MAX_FACTS_BYTES, MAX_RETRY_SECONDS, MAX_TYPE_NAMES, NO_FACTS, Facts
@@ -33,39 +32,17 @@ _CODE = re.compile("[A-Za-z][A-Za-z0-9_.-]{0,63}")
 _NO_CODES = frozenset({"error", *(status.phrase for status in HTTPStatus)})
 # In an error without an answer, these fields can hold its message.
 _VAGUE = ("reason", "error")
-# Each `OSError` has an `errno`.
-_TELLING = NAMES - {"errno"}
 
 
-class Findings(NamedTuple):
-    """The facts of an error, and its reason without a text."""
-
-    facts: Facts
-    summary: str
-
-
-def plain_findings(error: BaseException) -> Findings:
-    """A shortcut of `findings_of` for an exception that `plain_failure` has accepted."""
-    traits = traits_of(type(error))
-    if (
-        error.__context__ is None
-        and _TELLING.isdisjoint(error.__dict__)
-        and _TELLING.isdisjoint(traits.attributes)
-        and not has_facts_in_arguments(type(error))
-    ):
-        return Findings(traits.facts, summary_of(error, (error,)))
-    return findings_of(error)
-
-
-def findings_of(error: BaseException) -> Findings:
-    """Raises nothing, whatever the error does."""
+def findings_of(error: BaseException) -> tuple[Facts, str]:
+    """An error's facts, and its reason without a text. Raises nothing, whatever the error does."""
     facts, summary = NO_FACTS, type(error).__name__
     with suppress(Exception):
         chains = list(chains_of(error))
         found = [_facts_of_chain(chain) if chain else NO_FACTS for chain in chains]
         facts = found[0] if len(found) == 1 else facts_of_group(found)
         summary = summary_of(error, [reading.error for reading in chains[0]], found[0])
-    return Findings(facts, summary)
+    return facts, summary
 
 
 def facts_of_group(found: Iterable[Facts]) -> Facts:

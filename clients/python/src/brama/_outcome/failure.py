@@ -13,8 +13,9 @@ from traceback import walk_stack, walk_tb
 from typing import Any, NamedTuple
 
 from .._errors import Rejected
-from .reason import READ_CHARACTERS, class_name, without_redis_command
-from .verdict import MAX_TYPE_NAMES, TIMED_OUT, Facts, Failure
+from .reason import READ_CHARACTERS, without_redis_command
+from .type_cache import cached_by_type
+from .verdict import MAX_TYPE_NAMES, TIMED_OUT, Facts
 
 TIMEOUT = "timeout"
 _MAX_CAUSES = 8
@@ -48,7 +49,7 @@ _MISTAKES = {
 _POOL_TIMEOUTS = {"sqlalchemy": "TimeoutError", "pymongo": "WaitQueueTimeoutError"}
 _POOL_TIMEOUTS |= dict.fromkeys(_HTTPX, "PoolTimeout") | {"urllib3": "EmptyPoolError"}
 # How http.client and aiohttp refuse a header.
-_INVALID_HEADER = re.compile("Invalid header (name|value) |Newline or carriage return|Forbidden control char")
+INVALID_HEADER = re.compile("Invalid header (name|value) |Newline or carriage return|Forbidden control char")
 # The attributes in which SDKs keep a part of a response.
 _OF_A_RESPONSE = re.compile("resp|body|content|header|hdrs|request_id|^_?(data|text|json|error)$")
 _TIMEOUT_NAME = re.compile("Timeout|TimeLimitExceeded|TooSlowError|DeadlineExceeded")
@@ -76,48 +77,20 @@ _FAILED_MYSQL_CODES = {
 _FAILED_CODES = ("DEADLINE_EXCEEDED", "UNAVAILABLE", "RESOURCE_EXHAUSTED", "INTERNAL", "UNKNOWN", "DATA_LOSS")
 _WRAPPING_PACKAGES = ("requests", "urllib", "urllib3", "aiohttp", "botocore")
 _RETRIED_STATUS = re.compile(r"too many (\d{3}) error responses")
-# An exception with one of these can wrap another one, or have a response.
-_TELLING = frozenset({"reason", "response", "status", "status_code", "http_status", "body"})
 _GENERAL_PACKAGES = ("builtins", "abc", "typing", "exceptiongroup")
-_MAX_TYPES, _MAX_TYPE_BYTES = 512, 128
+_MAX_TYPE_BYTES = 128
 
 
 class _Traits(NamedTuple):
     """What the type of an exception says."""
 
-    # This keeps the id of the type in use.
-    kind: type
     # The names of the type and its bases.
     names: frozenset[str]
     # The same names with their modules, in order, without the general types.
     qualified: tuple[str, ...]
-    # The names of the type's public attributes.
-    attributes: frozenset[str]
     is_timeout: bool
-    # The class of an exception that wraps no other. Empty if the type leaves that open.
-    plain_class: str
     # The facts of an exception that has only a text.
     facts: Facts
-
-
-_traits: dict[int, _Traits] = {}
-
-
-def plain_failure(error: BaseException) -> Failure | None:
-    """The failure for an exception that has only a type and a text. A shortcut for most of them."""
-    kind = type(error)
-    error_class = (_traits.get(id(kind)) or traits_of(kind)).plain_class
-    if not error_class or error.__cause__ is not None or not _TELLING.isdisjoint(error.__dict__):
-        return None
-    for argument in error.args[:2]:
-        if isinstance(argument, BaseException):
-            return None
-    text = str(error)
-    if kind is ValueError and _INVALID_HEADER.match(text):
-        return None
-    text = text.lstrip()[:READ_CHARACTERS]
-    types = (kind.__name__,) if error_class is TIMEOUT else ()
-    return Failure(f"{kind.__name__}: {text}".removesuffix(": "), error_class, None, types)
 
 
 def is_interruption(error: BaseException) -> bool:
@@ -137,10 +110,15 @@ def is_the_callers(error: BaseException, works: bool) -> bool:
         or is_rejection_by_proxy(*_http_response(cause))
         or (type(cause).__name__ in _MISTAKES.get(package_of(type(cause)), ()) and not _is_answer(error))
         or (_is_pool_timeout(cause) and (works or _had_no_time(cause)))
-        or (type(cause) is ValueError and _INVALID_HEADER.match(str(cause)))
+        or (type(cause) is ValueError and INVALID_HEADER.match(str(cause)))
         or (grpc_code(cause) == "CANCELLED" and _details(cause).startswith(("Locally", "Channel closed")))
         for cause in _causes(error)
     )
+
+
+def can_be_the_callers(kind: type) -> bool:
+    """Whether the type alone can make `is_the_callers` true."""
+    return issubclass(kind, Rejected) or package_of(kind) in _MISTAKES | _POOL_TIMEOUTS
 
 
 def _is_answer(error: BaseException) -> bool:
@@ -345,28 +323,12 @@ def _is_a(error: object, name: str) -> bool:
     return name in traits_of(type(error)).names
 
 
+@cached_by_type
 def traits_of(kind: type) -> _Traits:
-    if traits := _traits.get(id(kind)):
-        return traits
-    names, package = frozenset(base.__name__ for base in kind.__mro__), package_of(kind)
+    names, qualified = frozenset(base.__name__ for base in kind.__mro__), _qualified_names(kind)
     is_timeout = any(map(_TIMEOUT_NAME.search, names))
-    is_plain = (
-        issubclass(kind, Exception)
-        and not issubclass(kind, Rejected)
-        and package not in _MISTAKES | _POOL_TIMEOUTS
-        and names.isdisjoint(("BaseExceptionGroup", "RpcError", "NewConnectionError"))
-        and all(_TELLING.isdisjoint(vars(base)) and "__getattr__" not in vars(base) for base in kind.__mro__)
-    )
-    plain_class = TIMEOUT if is_timeout else class_name(kind.__name__)
-    # Some libraries make types while they run.
-    if len(_traits) >= _MAX_TYPES:
-        _traits.clear()
-    attributes = frozenset(name for base in kind.__mro__ for name in vars(base) if name[:1] != "_")
-    qualified = _qualified_names(kind)
     facts = TIMED_OUT if is_timeout else Facts(types=qualified, network=any(map(_BROKEN_NAME.search, names)))
-    traits = _Traits(kind, names, qualified, attributes, is_timeout, plain_class if is_plain else "", facts)
-    _traits[id(kind)] = traits
-    return traits
+    return _Traits(names, qualified, is_timeout, facts)
 
 
 def _qualified_names(kind: type) -> tuple[str, ...]:

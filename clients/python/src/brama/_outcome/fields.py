@@ -9,6 +9,7 @@ from types import CoroutineType, MemberDescriptorType
 from typing import Any, NamedTuple
 
 from .failure import package_of
+from .type_cache import cached_by_type
 
 Fields = dict[str, Any]
 
@@ -38,21 +39,17 @@ NAMES = _GETTERS.union(
 )
 # These libraries compute further fields from a body that they have already read.
 _LIBRARIES = ("elasticsearch", "google", "opensearchpy", "pydantic", "pymssql", "stripe")
-_MAX_TYPES = 512
 
 
 class _Access(NamedTuple):
     """How to read the fields that are not in the `__dict__` of an object."""
 
-    # This keeps the id of the type in use.
-    kind: type
     attributes: frozenset[str]
     # The private attributes behind getters that must not run, with their public names.
     private: dict[str, str]
 
 
-_STORED = (MemberDescriptorType, type(vars(_Access)["kind"]))
-_accesses: dict[int, _Access] = {}
+_STORED = (MemberDescriptorType, type(vars(_Access)["private"]))
 
 
 def fields_of(owner: Any) -> Fields:
@@ -61,7 +58,7 @@ def fields_of(owner: Any) -> Fields:
     fields = _known(owner) if issubclass(kind, dict) else {}
     if kind is dict:
         return fields
-    access, stored = _accesses.get(id(kind)) or _access_to(kind), stored_in(owner)
+    access, stored = _access_to(kind), stored_in(owner)
     fields |= {name: stored[key] for key, name in access.private.items() if stored.get(key) is not None}
     fields |= _known(stored)
     is_mapping = issubclass(kind, Mapping)
@@ -96,6 +93,7 @@ def _known(values: Fields) -> Fields:
     }
 
 
+@cached_by_type
 def _access_to(kind: type) -> _Access:
     definers = {name: base for base in reversed(kind.__mro__) for name in vars(base)}
     attributes, private = set[str](), dict[str, str]()
@@ -107,10 +105,7 @@ def _access_to(kind: type) -> _Access:
             attributes.add(name)
         elif name in definers:
             private |= dict.fromkeys((f"_{name}", f"_{definer.__name__.lstrip('_')}__{name}"), name)
-    if len(_accesses) >= _MAX_TYPES:
-        _accesses.clear()
-    access = _accesses[id(kind)] = _Access(kind, frozenset(attributes), private)
-    return access
+    return _Access(frozenset(attributes), private)
 
 
 def _is_deprecated(attribute: object) -> bool:

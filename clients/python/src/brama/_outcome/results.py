@@ -10,6 +10,7 @@ from typing import Any, Literal, NamedTuple
 
 from .failure import package_of
 from .fields import stored_in
+from .type_cache import cached_by_type
 
 # The responses that HTTP clients get, with the attribute of their status. Those that a web
 # framework sends are the program's own answers.
@@ -35,7 +36,6 @@ _QUERIES = {
     "sqlalchemy.Session": "",
     "sqlalchemy.AsyncSession": "",
 }
-_MAX_TYPES = 512
 # Files, connections and collections are finished results, whatever their names.
 _OF_FINISHED = ("read", "write", "recv", "receive", "__len__")
 # An open stream, a context manager that opens one, or a stream whose items the client cannot see.
@@ -50,7 +50,6 @@ class Head(NamedTuple):
 class Shape(NamedTuple):
     """What the type of a result says."""
 
-    # This keeps the id of the type in use.
     kind: type
     status_attribute: str | None = None
     rows_attribute: str | None = None
@@ -67,24 +66,15 @@ class Shape(NamedTuple):
         return self.rows_attribute is not None and stored_in(result).get(self.rows_attribute) is None
 
 
-# A type need not be hashable.
-_shapes: dict[int, Shape] = {}
-
-
+@cached_by_type
 def shape_of(kind: type) -> Shape:
-    if shape := _shapes.get(id(kind)):
-        return shape
-    shape = Shape(kind)
     with suppress(Exception):  # A metaclass is code of others.
         names = [f"{package_of(base)}.{base.__name__}" for base in kind.__mro__]
         status, rows = (
             next((known[n] for n in names if n in known), None) for known in (_RESPONSES, _QUERIES)
         )
-        shape = Shape(kind, status, rows, _stream_kind(kind))
-    if len(_shapes) >= _MAX_TYPES:
-        _shapes.clear()
-    _shapes[id(kind)] = shape
-    return shape
+        return Shape(kind, status, rows, _stream_kind(kind))
+    return Shape(kind)
 
 
 def is_of_a_database(*objects: object) -> bool:

@@ -4,7 +4,8 @@ import errno
 import os
 import re
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 
 from .failure import NETWORK_ERRNOS, is_interruption, traits_of
 from .reason import READ_CHARACTERS
@@ -29,8 +30,9 @@ def summary_of(error: BaseException, chain: Sequence[BaseException], facts: Fact
     name = type(error).__name__
     parts = [] if facts is NO_FACTS else _answer_in(facts.members[0] if facts.members else facts, name)
     # The body of an answer can quote the errno of another machine.
-    if number := _errno_of(chain) or (not parts and _quoted_errno(chain)):
-        parts.append(number)
+    texts = () if parts else (text for cause in chain for text in cause.args[:1])
+    if code := _errno_of(chain) or next(filter(None, map(_quoted_errno, texts)), ""):
+        parts.append(code)
     if parts:
         return f"{name}: {', '.join(parts)}"
     for cause in chain:
@@ -38,6 +40,18 @@ def summary_of(error: BaseException, chain: Sequence[BaseException], facts: Fact
             innermost = type(cause).__name__
             return name if innermost == name else f"{name}: caused by {innermost}"
     return name
+
+
+def summary_later(error: BaseException) -> Callable[[], str]:
+    """`summary_of` for an error without causes and facts. The result does not keep the error."""
+    number = _stored_errno(error) if isinstance(error, OSError) else None
+    text = error.args[0] if error.args else None
+    return partial(_plain_summary, type(error), number, text[:READ_CHARACTERS] if type(text) is str else None)
+
+
+def _plain_summary(kind: type, number: object, text: str | None) -> str:
+    code = (type(number) is int and _errno_name(kind, number)) or _quoted_errno(text)
+    return f"{kind.__name__}: {code}" if code else kind.__name__
 
 
 def _answer_in(facts: Facts, name: str) -> list[str]:
@@ -51,16 +65,16 @@ def _errno_of(chain: Sequence[BaseException]) -> str:
     """Only the innermost number counts, because wrappers copy it without its type."""
     for error in chain:
         if isinstance(error, OSError) and type(number := _stored_errno(error)) is int:
-            if isinstance(error, socket.gaierror):
-                return _LOOKUP_ERRORS.get(number, "")
-            is_errno = _OWN_NUMBERS.isdisjoint(traits_of(type(error)).names)
-            return errno.errorcode.get(number, "") if is_errno else ""
+            return _errno_name(type(error), number)
     return ""
 
 
-def _quoted_errno(chain: Sequence[BaseException]) -> str:
-    for error in chain:
-        for text in error.args[:1]:
-            if type(text) is str and (found := _QUOTED_ERRNO.search(text, 0, READ_CHARACTERS)):
-                return _QUOTED_ERRNOS[found[0]]
-    return ""
+def _errno_name(kind: type, number: int) -> str:
+    if issubclass(kind, socket.gaierror):
+        return _LOOKUP_ERRORS.get(number, "")
+    return errno.errorcode.get(number, "") if _OWN_NUMBERS.isdisjoint(traits_of(kind).names) else ""
+
+
+def _quoted_errno(text: object) -> str:
+    found = type(text) is str and _QUOTED_ERRNO.search(text, 0, READ_CHARACTERS)
+    return _QUOTED_ERRNOS[found[0]] if found else ""

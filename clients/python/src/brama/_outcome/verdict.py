@@ -1,5 +1,6 @@
 """How a call counts: its kind, and for a failure its class, reason and facts."""
 
+from collections.abc import Callable
 from typing import Literal, NamedTuple
 
 from .._base.wire import Json, encode
@@ -55,8 +56,8 @@ class Failure:
         self, text: str, error_class: str, retry_after_ms: int | None, types: tuple[str, ...] = ()
     ) -> None:
         self.text, self.error_class, self.retry_after_ms = text, error_class, retry_after_ms
-        # What the fleet gets in place of an error's text. Empty if it gets the text.
-        self.summary = ""
+        # What the fleet gets in place of the text, or a function that makes it. It can be empty.
+        self.summary: str | Callable[[], str] = ""
         # The names of types that replace the class, if the circuit has a rule for them.
         self.types = types
         self.facts = TIMED_OUT if error_class == "timeout" else NO_FACTS
@@ -66,7 +67,7 @@ class Failure:
     @property
     def reason(self) -> str:
         # A summary has no secret, and cleaning would take a type such as `BadToken` for a label.
-        return bounded(self.summary) or self.cleaned_text
+        return bounded(self.summary() if callable(self.summary) else self.summary) or self.cleaned_text
 
     @property
     def cleaned_text(self) -> str:

@@ -56,7 +56,7 @@ class Link:
             "instance": os.urandom(16).hex(),
             "service": shared.settings.service,
             "host": socket.gethostname(),
-            "pid": shared.pid,
+            "pid": os.getpid(),
             "version": f"python/{VERSION}",
         }
 
@@ -182,6 +182,8 @@ class Link:
         """Needs the lock of the client."""
         del self.gates[gate.key]
         self._with_known_mode.discard(gate)
+        self.shared.work_queue.busy.discard(gate.key)
+        self.shared.work_queue.intervals.pop(gate.key, None)
 
     def confirm_views(self, gates: set[Gate], revision: float) -> None:
         """The last views with a quorum still hold at `revision`, so older modes do not."""
@@ -214,42 +216,37 @@ class Link:
 
     def request(self, path: str, body: Json | None, deadline: float, repeatable: bool = True) -> Json:
         """Sends a request of the general API in the caller's thread."""
-        with closing(self.connect()) as connection:
-            while True:
-                left = max(deadline - real_time(), 0.01)
-                try:
-                    return connection.request(
-                        path, body, min(left, self.attempt_seconds) if repeatable else left
-                    )
-                except ClusterError as error:
-                    self._retry(
-                        connection, error, deadline if repeatable or not error.maybe_applied else -inf
-                    )
+
+        def attempt(connection: Connection, left: float) -> Json:
+            return connection.request(path, body, min(left, self.attempt_seconds) if repeatable else left)
+
+        return self._retry(attempt, deadline, repeatable)
 
     def fetch_view(self, gate: Gate, deadline: float, register: bool = False) -> None:
         """Reads a view in the caller's thread. Raises `ClusterError`, also for a refused policy."""
         wanted = {"name": gate.name, "register": gate.registration.message()} if register else gate.wanted()
-        with closing(self.connect()) as connection:
-            while True:
-                try:
-                    response = self.sync(
-                        connection, {"circuits": [wanted]}, max(deadline - real_time(), 0.01)
-                    )
-                    break
-                except ClusterError as error:
-                    self._retry(connection, error, deadline)
+        response = self._retry(lambda node, left: self.sync(node, {"circuits": [wanted]}, left), deadline)
         for view in response.get("views", ()):
             if refusal := view.get("error"):
                 raise ClusterError(f"{gate}: {refusal['message']}", refusal["reason"], 400)
 
-    def _retry(self, connection: Connection, error: ClusterError, deadline: float) -> None:
-        if error.temporary and real_time() < deadline and not self.shared.alone:
-            self.fail_over(connection, error)
-            if real_time() < deadline:
-                return
-        if not error.reason or error.temporary:
-            self.note_error(error)
-        raise error
+    def _retry(
+        self, attempt: Callable[[Connection, float], Json], until: float, repeatable: bool = True
+    ) -> Json:
+        """Makes attempts on one node after the other. Each gets the seconds that are left."""
+        with closing(self.connect()) as connection:
+            while True:
+                try:
+                    return attempt(connection, max(until - real_time(), 0.01))
+                except ClusterError as error:
+                    can_repeat = error.temporary and (repeatable or not error.maybe_applied)
+                    if can_repeat and real_time() < until and not self.shared.alone:
+                        self.fail_over(connection, error)
+                        if real_time() < until:
+                            continue
+                    if not error.reason or error.temporary:
+                        self.note_error(error)
+                    raise
 
     def apply(self, response: Json, streamed: bool) -> None:
         shared, views = self.shared, response.get("views", ())

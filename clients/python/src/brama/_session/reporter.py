@@ -75,38 +75,38 @@ class Reporter:
     def plan(self) -> float:
         """Returns the time until there is work, or 0 if `send` has some. Needs the lock."""
         work_queue, gates, now = self._work_queue, self._link.gates, self._shared.wake_time()
-        for key in [key for key, at in work_queue.checks.items() if at <= now]:
-            del work_queue.checks[key]
+        for key in work_queue.take_checks(now):
             if gate := gates.get(key):
                 work_queue.check(key, gate.check(now))
         flushing = self._flushes > self._flushed
         # After the loss of a busy node, reports wait until one of them cannot.
         can_wait = work_queue.can_wait and not flushing and (not self._round or self._round.can_wait)
         if can_wait and now < self._link.reconnect_at:
-            return min([self._link.reconnect_at, *work_queue.checks.values()]) - now
+            return min(self._link.reconnect_at, work_queue.next_check_at()) - now
         if self._round:
             return 0
         if now >= work_queue.regular_at or flushing:
-            busy = [key for key, gate in gates.items() if gate.recorder.has_news()]
-            work_queue.due = dict.fromkeys([*work_queue.due, *busy], True)
-            every = [gate.state.report.every for gate in gates.values()]
-            work_queue.regular_at = now + min([self._shared.report_interval(), *every]) * jitter.uniform(
-                0.75, 1
-            )
+            work_queue.due = dict.fromkeys([*work_queue.due, *self._busy_circuits()], True)
+            interval = min([self._shared.report_interval(), *work_queue.intervals.values()])
+            work_queue.regular_at = now + interval * jitter.uniform(0.75, 1)
         elif work_queue.due and now >= self._early_at:
             self._early_at = max(self._early_at, now - (_BURST - 1) * _GAP) + _GAP
         else:
-            return (
-                min(
-                    work_queue.regular_at,
-                    self._early_at if work_queue.due else inf,
-                    *work_queue.checks.values(),
-                )
-                - now
-            )
+            early_at = self._early_at if work_queue.due else inf
+            return min(work_queue.regular_at, early_at, work_queue.next_check_at()) - now
         self._round = Round(work_queue.due, can_wait, self._flushes)
         work_queue.due, work_queue.can_wait = {}, True
         return 0
+
+    def _busy_circuits(self) -> list[Key]:
+        """Drops the circuits that have become idle from the work queue, and returns the others."""
+        busy, gates = self._work_queue.busy, self._link.gates
+        for key in busy.copy():
+            if (gate := gates.get(key)) is None:
+                busy.discard(key)
+            elif not gate.recorder.has_news():
+                gate.rest()
+        return list(busy)
 
     def send(self, connection: Connection, timeout: float = inf) -> None:
         """Makes one attempt to deliver the next batch of the round that `plan` has begun."""
@@ -204,5 +204,5 @@ class Reporter:
 
 
 def _count(items: list[Json]) -> int:
-    others = sum(item["summary"][kind] for item in items for kind in KINDS if kind != "successes")
+    others = sum(item["summary"].get(kind, 0) for item in items for kind in KINDS if kind != "successes")
     return others + sum(total_successes(item["summary"], item.get("streams", {})) for item in items)

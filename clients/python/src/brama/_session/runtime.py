@@ -1,19 +1,20 @@
 """Starts and ends the parts that a client has in one process. A fork gets a new runtime."""
 
 import _thread
-import os
 import threading
+from collections import OrderedDict
 from contextlib import suppress
 from itertools import islice
 from math import inf
 
-from .._admission.gate import Gate, Lease
+from .._admission.gate import Gate
 from .._admission.rejection_log import RejectionLog
 from .._admission.shared import Shared
 from .._admission.work_queue import WorkQueue
 from .._base.clock import real_time
 from .._base.jitter import jitter
 from .._base.log import log
+from .._base.pid import fork_flag
 from .._base.wire import Json, Key, key_of
 from .._policy import cluster_options
 from .._settings import Settings
@@ -51,15 +52,16 @@ class Runtime:
             rejection_log=RejectionLog(reports.notify_all, threading.Lock()),
             on_pause=self._on_pause,
         )
-        self.gates: dict[Key, Gate] = {}
-        # The same gates. The one that has got a handle most recently comes last.
-        self._uses: dict[Key, Gate] = {}
+        # The gate that has got a handle most recently comes last.
+        self.gates = OrderedDict[Key, Gate]()
         self._forget_at = MAX_GATES
         self.link = Link(self.shared, nodes, self.gates)
         # Set while the callers do the work of the threads.
         self.inline: Inline | None = None
         # Whether the end of a call must call `after_call`.
         self.needs_caller = False
+        # While its first byte is set, calls can use this runtime without asking their client.
+        self.is_current = fork_flag()
         self._reporter, self._requester = Reporter(self.link, reports), Requester(self.link, requests)
         self._threads = Threads(self.link)
         self._node_search = NodeSearch(self.link, self._threads)
@@ -71,22 +73,21 @@ class Runtime:
         self._in_debt_until = -inf
         self._ignored_options: set[str] = set()
 
-    def gate(self, name: Json, declared: Json) -> tuple[Gate, Lease]:
+    def gate(self, name: Json, declared: Json, handle: object) -> Gate:
         self.warn_of_ignored_options(declared.get("policy", {}))
         with self.shared.lock:
             if len(self.gates) >= self._forget_at:
                 self._forget_idle()
             gate = self.gates.get(key := key_of(name)) or Gate(self.shared, name, declared)
-            self.gates.setdefault(key, gate)
-            self._uses.pop(key, None)
-            self._uses[key] = gate
-            return gate, gate.lease()
+            gate = self.gates.setdefault(key, gate)
+            self.gates.move_to_end(key)
+            gate.handles.add(handle)
+            return gate
 
     def _forget_idle(self) -> None:
         now, excess = self.shared.now(), len(self.gates) - (MAX_GATES - MAX_CIRCUITS)
-        idle = set(islice((gate for gate in self._uses.values() if gate.is_idle(now)), excess))
+        idle = set(islice((gate for gate in self.gates.values() if gate.is_idle(now)), excess))
         for gate in idle:
-            del self._uses[gate.key]
             self.link.forget(gate)
         for feed in self._feeds:
             feed.remove(idle)
@@ -156,10 +157,8 @@ class Runtime:
         self._threads.repeat("reporter", self._reporter.step)
         self._threads.repeat("requester", self._requester.step)
         self._add_feed()
-        self.shared.on_wait, self.link.on_no_quorum = (
-            self._node_search.on_wait,
-            self._node_search.on_no_quorum,
-        )
+        self.shared.on_wait = self._node_search.on_wait
+        self.link.on_no_quorum = self._node_search.on_no_quorum
         if self.shared.settings.on_connectivity:
             self._threads.start("connectivity", self._announce_connectivity)
         self._started_at, self.inline, self.needs_caller = real_time(), None, process.can_be_terminated()
@@ -226,7 +225,7 @@ class Runtime:
     def after_call(self, can_block: bool) -> None:
         """Reports in the caller, in a process that cannot rely on its threads or on its exit."""
         shared, began = self.shared, real_time()
-        if shared.pid != os.getpid():
+        if not shared.is_own[0]:
             return
         if shared.alone:
             self.link.warn("the client is closed, so the outcomes of further calls are dropped")
@@ -248,6 +247,8 @@ class Runtime:
             for gate in self.gates.values():
                 if not gate.waiters:
                     gate.permits.give_back(real_time())
+                if gate.recorder.calls:  # Without the GIL, one can arrive just after `rest`.
+                    shared.work_queue.busy.add(gate.key)
             dropped, number = shared.dropped, reporter.ask_for_flush()
             if not self.inline:
                 self._reports_changed.wait_for(
@@ -264,7 +265,7 @@ class Runtime:
 
     def close(self, timeout: float, wait_if_down: bool = True) -> bool:
         shared, deadline = self.shared, real_time() + timeout
-        if shared.pid != os.getpid():
+        if not shared.is_own[0]:
             return True
         if not wait_if_down:  # Each node gets one more attempt.
             self.link.nodes.forget_failures()
@@ -299,18 +300,14 @@ class Runtime:
     def release(self) -> None:
         """Closes the runtime of a client that is garbage. A finalizer must not wait for that."""
         shared = self.shared
-        if (
-            self._started_at is not None
-            and shared.pid == os.getpid()
-            and not (shared.alone or shared.listeners)
-        ):
+        if self._started_at is not None and shared.is_own[0] and not (shared.alone or shared.listeners):
             with suppress(RuntimeError):
                 _thread.start_new_thread(self.close, (shared.settings.timeout, False))
 
     def disown(self) -> None:
         """Ends the copy of a runtime in the child of a fork. A lost thread can own the lock."""
         shared = self.shared
-        shared.pid, shared.alone, shared.lock = 0, True, threading.RLock()
+        shared.is_own[0], shared.alone, shared.lock = False, True, threading.RLock()
         shared.stalls.trusted_until = inf
         process.not_at_exit(self._exit)
         for connection in self.link.connections():

@@ -1,9 +1,9 @@
 """Takes the outcome of a finished call, and routes it to the other modules of this package.
 
-`count_end` is the general path. Two fast paths skip it for calls that change no decision: a quiet
-success only increments a counter, and a `Streak` stores the calls after a failure. `settle` moves
-both into the report buffer. See "When to report" in docs/internals/protocol.md. Needs the
-client's lock.
+`count_end` is the general path. A call that changes no decision is quiet instead: it only adds a
+byte to `calls`, which `settle` later moves into the report buffer. Most successes are quiet. So are
+the repeats of a failure that `count_end` has just counted, which form a streak. See "When to
+report" in docs/internals/protocol.md. Needs the client's lock.
 """
 
 from math import inf
@@ -12,23 +12,20 @@ from ..._base.wire import Json, Key
 from ..._outcome.failure import TIMEOUT
 from ..._outcome.verdict import Failure, Kind
 from ..load import Load
-from ..offline_breaker import Window
+from ..offline_breaker import OfflineBreaker, Window
 from ..outcomes import FAILED, SUCCEEDED, Item
 from ..registration import Registration
 from ..shared import Shared
-from ..state import State
+from ..state import Run, State
 from ..ticket import UNCOUNTED, Running, Ticket
 from ..unanswered import Unanswered
 from .consecutive_failures import count_failure, threshold
-from .offline_recorder import count_for_rate, end_probe
 from .rate_alarm import RateAlarm
 from .report_buffer import ReportBuffer
-from .sampler import share_of
-from .streak import Streak
 from .streams import Streams
 
-# The most calls that one streak stores.
-_MAX_STREAK = 4096
+# The most quiet calls that wait to be settled.
+_MAX_QUIET = 4096
 # When rejections begin, the log names the last failure if it is at most this old.
 _RECENT_SECONDS = 60
 # If this many probes in a row return a lazy query that has not run, the last counts as a success.
@@ -41,22 +38,23 @@ class Recorder:
         self.rate_alarm = RateAlarm(shared, key)
         self.load = Load(shared)
         self.streams = Streams(shared, state)
-        self.unanswered = Unanswered()
+        self.unanswered = Unanswered(self.load)
         # Whether the next success causes an early report.
         self.report_next_success = False
         self._shared, self._key, self._state, self._registration = shared, key, state, registration
-        # This grows with each success, so that a call can tell whether another one has succeeded.
-        self.success_mark = 0
-        # The ticket whose successes are quiet, or None. `allow_quiet` sets it.
-        self._quiet: Ticket | None = None
-        # The quiet successes that are not in an item yet.
-        self._successes = 0
-        # The same for the rejections.
+        self._busy = shared.work_queue.busy
+        self.succeeded_at = -inf
+        # The ticket whose calls can be quiet, or None. `allow_quiet` sets it.
+        self.quiet: Ticket | None = None
+        # The quiet calls that are not in an item yet. Unlike a number, this grows safely without
+        # the lock. When it reaches `capacity`, a call must take the general path.
+        self.calls, self.capacity = bytearray(), 0
+        # The fraction of the successes that are sampled.
+        self.share = 0.0
+        # The rejections that are not in an item yet.
         self._rejections = 0
-        # `_capacity` is how many successes may be quiet before a report is due. `_share` is the
-        # fraction of the successes that are sampled.
-        self._capacity = self._share = 0.0
-        self.streak: Streak | None = None
+        # During a streak, the item that has counted its first failure.
+        self._streak: Item | None = None
         self._last_failure: Failure | None = None
         self._failed_at = -inf
         self._unrun = 0
@@ -90,7 +88,7 @@ class Recorder:
             if excused or state.view.rule_of(failure.error_class) in state.view.ignored:
                 kind = "ignored"
         elif kind == "successes":
-            self.success_mark += 1
+            self.succeeded_at = now
         call.counted = kind
         if not call.unrun:
             self._unrun = 0
@@ -104,6 +102,7 @@ class Recorder:
                 self.buffer.add(call.ticket, "ignored", now)
         elif call.counted_early and not failure and self.streams.count_by_first_item():
             self.buffer.old.streams["completed"] += 1
+            self._busy.add(self._key)
         # A slow probe with a permit was reported when it became slow, so its end does not count.
         elif not (call.was_slow and call.ticket.permit):
             self._count_result(call, failure, draw, now, is_early)
@@ -123,7 +122,7 @@ class Recorder:
         state, work_queue, ticket = self._state, self._shared.work_queue, call.ticket
         report = state.report
         kind: Kind = "failures" if failure else "successes"
-        sampled = report.share is None or draw < share_of(failure, report, self._share) or bool(ticket.permit)
+        sampled = report.share is None or draw < self._share_of(failure) or bool(ticket.permit)
         item = self.buffer.add(ticket, kind, now, failure, was_slow=call.was_slow)
         item.sampled.add(kind, int(sampled))
         if call.client_error and not failure:
@@ -150,7 +149,7 @@ class Recorder:
             state.shadow_breaker.add(1, True, state.view.offline, now)
         # The success of a probe that was replaced closes the breaker too.
         if breaker and (breaker.probe is ticket or (not fault and ticket in breaker.probes.by_ticket)):
-            end_probe(state, self.buffer, breaker, fault, now)
+            self._end_offline_probe(breaker, fault, now)
         # The rest applies only to ordinary calls of the current generation, and to those that were
         # admitted without a view.
         if not (state.is_current(ticket) or (ticket.generation is None and not ticket.permit)):
@@ -174,15 +173,31 @@ class Recorder:
             window = self.rate_alarm.window
             window.add(1, bool(failure), rules, now)
             if breaker:
-                count_for_rate(breaker, rules, failure, now)
+                breaker.count_for_rate(rules, failure, now)
             elif report.rates and window.reaches(rules):
                 self.rate_alarm.ring(now)
+
+    def _share_of(self, failure: Failure | None) -> float:
+        """The probability that a call is sampled. The cluster can ask for more of the failures."""
+        return self.share * (self._state.report.failure_factor if failure else 1)
+
+    def _end_offline_probe(self, breaker: OfflineBreaker, failure: Failure | None, now: float) -> None:
+        """Closes the breaker after its probe has succeeded, or else opens it again."""
+        state, rules = self._state, self._state.view.offline
+        if failure:
+            until = state.shadow_breaker.retry_at(rules, now) if breaker.inherited else now + rules.open
+            breaker.enter("open", failure.reason, until)
+        else:
+            breaker.enter("closed")
+            state.runs.clear()
+            state.suspended, self.buffer.recovered_at = False, now
 
     def count_rejection(self, now: float) -> None:
         if self._shared.alone:  # No report would settle it.
             self.buffer.add(UNCOUNTED, "rejected", now)
         else:
             self._rejections += 1
+            self._busy.add(self._key)
 
     def count_slow(self, call: Running, now: float) -> None:
         self.buffer.add(call.ticket, "slow", now)
@@ -208,31 +223,49 @@ class Recorder:
         """Forgets the calls that count for a failure rate, because the generation has changed."""
         self.buffer.period, self.rate_alarm.window = Item(), Window()
 
-    # The fast paths
+    # Quiet calls
 
-    def count_quietly(self, ticket: Ticket, draw: float) -> bool:
-        """Counts a success on a fast path, unless `draw` samples it. Returns whether it did."""
-        self.success_mark += 1
-        if ticket is self._quiet and draw >= self._share and self._successes < self._capacity:
-            self._successes += 1
-            return True
-        return (streak := self.streak) is not None and ticket is streak.ticket and streak.add_success(draw)
+    def count_quietly(self, ticket: Ticket, failure: Failure | None, draw: float, now: float) -> bool:
+        """Counts a call as a quiet one if it can be, and returns whether it did."""
+        if ticket is not self.quiet or draw < self._share_of(failure) or len(self.calls) >= self.capacity:
+            return False
+        if not failure:
+            self.succeeded_at = now
+            self._busy.add(self._key)
+        elif not self._extend_streak(failure, now):
+            return False
+        self.calls.append(FAILED if failure else SUCCEEDED)
+        return True
+
+    def _extend_streak(self, failure: Failure, now: float) -> bool:
+        """Returns false unless the failure repeats the last one, and completes no run."""
+        item, state, last = self._streak, self._state, self._last_failure
+        if not (item and last and failure.error_class == last.error_class and failure.facts == last.facts):
+            return False
+        if self.calls and self.calls[-1] == SUCCEEDED:
+            state.runs.clear()
+        run = state.runs.get(rule := item.rule or "") or state.runs.setdefault(rule, Run(now))
+        if failure.retry_after_ms or run.failures + 1 >= threshold(state, rule):
+            return False
+        run.failures += 1
+        run.unsampled += state.report.share is not None
+        item.failure, self._last_failure, self._failed_at = failure, failure, now
+        return True
 
     def allow_quiet(self, steady: bool) -> None:
         """Ends the streak, and decides whether the next successes can be quiet."""
         self._end_streak()
         state, rules = self._state, self._state.view.offline
-        # A success cannot be quiet if it ends a run or follows a broken stream, must be reported at
-        # once, or counts for the offline breaker's failure rate.
+        # A success cannot be quiet if it follows failures, a broken stream or cancelled calls, must
+        # be reported at once, or counts for the offline breaker's failure rate.
         matters = state.runs or self.report_next_success or (state.breaker and rules.rate)
-        matters = matters or self.streams.longest_break is not None
-        self._quiet = None
-        if steady and not matters and not (rules.rate and self.rate_alarm.window.lacks_only_calls(rules)):
-            self._quiet = state.ticket
-        self._share = min(state.report.share or 0.0, self._shared.max_share)
+        matters = matters or self.streams.longest_break is not None or self.unanswered.cancelled
+        matters = matters or (rules.rate and self.rate_alarm.window.lacks_only_calls(rules))
+        self.quiet = state.ticket if steady and not matters else None
+        self.share = min(state.report.share or 0.0, self._shared.max_share)
         # The call that reaches `every_calls` must not be quiet.
         capacity = state.report.every_calls - self.buffer.period.summary.calls
-        self._capacity = capacity - 1 if capacity > 0 else inf
+        self.capacity = int(min(capacity - 1, _MAX_QUIET)) if capacity > 0 else _MAX_QUIET
 
     def begin_streak(self, call: Running, failure: Failure) -> None:
         """Tries to begin a streak, after `count_end` has counted a failure of a steady circuit."""
@@ -247,36 +280,39 @@ class Recorder:
         items = self.buffer.items
         item = items[-1] if items and not self._shared.alone else self.buffer.old
         if item.failure is failure and not item.complete:
-            limit = threshold(state, view.rule_of(failure.error_class))
-            capacity = min(self._capacity, _MAX_STREAK)
-            shares = self._share, share_of(failure, report, self._share)
-            self.streak, self._quiet = Streak(state, item, failure, limit, capacity, shares), None
+            self._streak, self.quiet = item, state.ticket
 
     def _end_streak(self) -> None:
-        """Moves the calls of the streak into its item."""
-        streak, self.streak = self.streak, None
-        if not (streak and streak.calls):
+        """Adds the calls of a streak to all tallies that they would have reached one by one."""
+        item, self._streak, self.quiet = self._streak, None, None
+        if not (item and item.failure and (calls := bytes(self.calls))):
             return
-        calls, report = streak.add_to_item(self.buffer.period), streak.report
-        if streak.failed_at is not None:
-            self._last_failure, self._failed_at = streak.failure, streak.failed_at
+        del self.calls[: len(calls)]
+        state, report, period = self._state, self._state.report, self.buffer.period
+        tallies = [item.summary, item.results, *([item.sampled] if report.share is None else [])]
+        for tally in tallies + ([period.summary, period.results] if state.ticket.generation else []):
+            tally.extend(calls, item.failure.error_class, report.order)
+        item.facts.add(item.failure, calls.count(FAILED))
         if SUCCEEDED in calls:
-            self._state.shadow_breaker.close()
+            state.shadow_breaker.close()
+            self.report_next_success = False
         if failures := len(calls) - 1 - calls.rfind(SUCCEEDED):
-            self._state.shadow_breaker.add(failures, True, self._state.view.offline, self._shared.now())
-        self.report_next_success &= SUCCEEDED not in calls
-        self.report_next_success |= calls[-1] == FAILED and report.failures and report.share is None
+            state.shadow_breaker.add(failures, True, state.view.offline, self._shared.now())
+            self.report_next_success |= report.failures and report.share is None
+        else:
+            state.runs.clear()
 
     def settle(self, now: float) -> None:
-        """Moves the calls of the fast paths into an item."""
+        """Moves the quiet calls into an item. No further call is quiet until `allow_quiet`."""
         self._end_streak()
         buffer = self.buffer
         buffer.expire(buffer.old_before(now))
         if count := self._rejections:
             self._rejections = 0
             buffer.add(UNCOUNTED, "rejected", now, count=count)
-        if count := self._successes:
-            state, self._successes = self._state, 0
+        if count := len(self.calls):
+            state = self._state
+            del self.calls[:count]
             item = buffer.add(state.ticket, "successes", now, count=count)
             item.sampled.add("successes", count if state.report.share is None else 0)
             self.rate_alarm.window.add(count, 0, state.view.offline, now)
@@ -286,11 +322,11 @@ class Recorder:
 
     def is_idle(self) -> bool:
         """Whether a regular report would find nothing."""
-        return not (self._successes or self._rejections or self.streak) and self.buffer.is_empty()
+        return not (self.calls or self._rejections) and self.buffer.is_empty()
 
     def has_news(self) -> bool:
         """Whether a regular report can find outcomes, or calls without an answer."""
-        return bool(self.unanswered.running or self.unanswered.cancelled) or not self.is_idle()
+        return not self.is_idle() or bool(self.load.slots or self.load.others or self.unanswered.cancelled)
 
     def take(self, regular: bool, now: float) -> list[tuple[float, Json]]:
         """Removes all items, for a report. Each comes with the time of its first outcome."""
@@ -302,7 +338,7 @@ class Recorder:
         items = self.buffer.take(state.report, state.view.generation, regular)
         if state.report.load:
             for _, item in items:
-                item["load"] = self.load.state(self._share, now)
-        if regular and (unanswered_item := self.unanswered.take(now)):
+                item["load"] = self.load.state(self.share, now)
+        if regular and (unanswered_item := self.unanswered.take(self.succeeded_at, now)):
             items.append((now, unanswered_item))
         return items

@@ -16,6 +16,7 @@ from ..ticket import Ticket
 from ..view import Reporting
 
 MAX_ITEMS = 128
+_NO_CALLS = Item()
 
 
 class ReportBuffer:
@@ -40,6 +41,7 @@ class ReportBuffer:
     ) -> Item:
         """Adds an outcome to the item to which it belongs, and returns that item."""
         shared, view = self._shared, self._state.view
+        shared.work_queue.busy.add(self._key)
         # The generations of a replaced cluster mean nothing to the new one.
         generation = ticket.generation if ticket.cluster in ("", shared.cluster) else 0
         # Late calls share the item `old`. Otherwise each change between late and current calls
@@ -103,14 +105,7 @@ class ReportBuffer:
             self.period = Item()
         for item in [item for item in self.items if item.began < before and not item.permit]:
             self.items.remove(item)
-            # Classes and facts are kept, so that the totals can tell client errors from failures.
-            self.old.summary.add_totals(item.summary)
-            self.old.results.add_totals(item.results)
-            self.old.facts.extend(item.facts)
-            self.old.add_client_errors(item.client_errors)
-            self.old.streams += item.streams
-            self.old.has_slow |= item.has_slow
-            self.old.failure = item.failure or self.old.failure
+            self.old.add_totals(item)
 
     def take(self, report: Reporting, generation: int | None, regular: bool) -> list[tuple[float, Json]]:
         """Removes all items, and returns each with the time of its first outcome."""
@@ -119,7 +114,7 @@ class ReportBuffer:
             items.insert(0, self.old)
             self.old = Item()
         # All items but one get an empty `sample`, so that no call counts twice for a rate.
-        periods = {item: Item() for item in items if report.rates and item.generation}
+        periods = {item: _NO_CALLS for item in items if report.rates and item.generation}
         if regular and self.period.began < inf:
             if report.rates:
                 current = [item for item in items if item.generation == generation and not item.permit]
