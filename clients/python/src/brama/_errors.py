@@ -29,9 +29,9 @@ class ConfigError(BramaError, ValueError):
 class Rejected(BramaError):
     """The circuit did not admit a call, so it was not made.
 
-    `cause` is one of those in docs/guide/guard.md, and the message names it. `reason` is mostly the
-    last failure. That can come from another program, so the message leaves it out. `retry_after`
-    is in seconds, or None if only an operator ends the rejections.
+    The message names the `cause`, which docs/operate/troubleshooting.md explains. `reason` is
+    usually the last failure. That can come from another program, so the message leaves it out.
+    `retry_after` is in seconds, or None if only an operator ends the rejections.
     """
 
     shedding_cause: str | None = None

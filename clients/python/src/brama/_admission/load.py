@@ -21,7 +21,7 @@ _LARGEST = 2**32 - 1
 
 
 class Load:
-    """`follow`, `admits`, `state` and `expire` need the client's lock."""
+    """All methods but `end` need the client's lock."""
 
     def __init__(self, shared: Shared) -> None:
         # The calls that take a slot, and the others, such as inner calls. Calls change these
@@ -107,12 +107,11 @@ class Load:
             return
         self._expired_at = now
         for call in self.calls():
-            if now - call.began >= self._slot_seconds:
-                self.slots.pop(call, None)
+            # A plain call can end at this moment. Whoever removes it from `slots` has won.
+            if now - call.began >= self._slot_seconds and self.slots.pop(call, True) is None:
                 self.others[call] = None
-                # Another thread can have ended the call since the copy was made.
-                if call.ended or (now - call.began >= _FORGET_SECONDS and call.due_at() == inf):
-                    self.others.pop(call, None)
+            if now - call.began >= _FORGET_SECONDS and call.due_at() == inf:
+                self.others.pop(call, None)
 
     def _refill(self, now: float) -> None:
         rate = self._limit.get("rate", 0)
