@@ -7,17 +7,23 @@ import brama.client.RejectedException;
 import io.github.resilience4j.circuitbreaker.CallNotPermittedException;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
+import io.github.resilience4j.timelimiter.TimeLimiter;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.function.BooleanSupplier;
 
 /** Measures one row of {@code bench/calls/run}, which explains the arguments and the output. */
 public final class Table {
   private static final int BATCH = 10_000;
   private static final Duration HOUR = Duration.ofHours(1);
+
+  private static final Duration TIMEOUT = Duration.ofSeconds(10);
 
   private final String kind;
   private final String expected;
@@ -28,7 +34,7 @@ public final class Table {
 
   private Table(String kind, double seconds) {
     this.kind = kind;
-    this.expected = kind.equals("adaptive") ? "success" : kind;
+    this.expected = kind.equals("adaptive") || kind.equals("timeout") ? "success" : kind;
     this.seconds = seconds;
   }
 
@@ -40,6 +46,8 @@ public final class Table {
   }
 
   private void compare(BramaClient client, int count, int rounds) throws Exception {
+    var timer = new ScheduledThreadPoolExecutor(1, Thread.ofPlatform().daemon().factory());
+    timer.setRemoveOnCancelPolicy(true);
     List<Callable<String>> ours = new ArrayList<>();
     List<Callable<String>> theirs = new ArrayList<>();
     for (int number = 0; number < count; number++) {
@@ -47,7 +55,8 @@ public final class Table {
       circuit.register().join();
       CircuitBreaker peer = peer("c" + number);
       ours.add(() -> circuit.call(this::work));
-      theirs.add(() -> peer.executeCallable(this::work));
+      Callable<String> work = kind.equals("timeout") ? limited(timer) : this::work;
+      theirs.add(() -> peer.executeCallable(work));
       outcomeOf(ours.get(number));
     }
     Thread.sleep(3000); // New circuits get their stream.
@@ -60,7 +69,8 @@ public final class Table {
     var builder = client.circuitBuilder(name);
     Policy policy = Policy.empty();
     return (switch (kind) {
-          case "adaptive" -> builder.policy(policy.adaptive(true)).timeout(Duration.ofSeconds(10));
+          case "adaptive" -> builder.policy(policy.adaptive(true));
+          case "timeout" -> builder.policy(policy.adaptive(true)).timeout(TIMEOUT);
           case "failure" -> builder.policy(policy.maxAttempts(Policy.OFF - 1));
           case "rejection" -> builder.policy(policy.maxAttempts(1).expiry(HOUR));
           default -> builder;
@@ -78,6 +88,20 @@ public final class Table {
       peer.transitionToOpenState();
     }
     return peer;
+  }
+
+  /**
+   * Runs the work under a {@code TimeLimiter} in its cheapest form, which sets a timer and stays on
+   * this thread. Unlike our timeout it cannot interrupt the work, for which it would need a pool.
+   */
+  private Callable<String> limited(ScheduledExecutorService timer) {
+    TimeLimiter limiter = TimeLimiter.of(TIMEOUT);
+    return () -> {
+      var result = new CompletableFuture<String>();
+      var limited = limiter.executeCompletionStage(timer, () -> result);
+      result.complete(work());
+      return limited.toCompletableFuture().join();
+    };
   }
 
   private String work() throws IOException {
