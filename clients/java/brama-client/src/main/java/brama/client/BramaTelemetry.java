@@ -4,6 +4,7 @@ import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
 import brama.client.internal.base.Telemetry;
 import io.opentelemetry.api.OpenTelemetry;
+import io.opentelemetry.api.common.AttributeKey;
 import io.opentelemetry.api.common.Attributes;
 import io.opentelemetry.api.metrics.DoubleHistogram;
 import io.opentelemetry.api.metrics.LongCounter;
@@ -21,6 +22,9 @@ public final class BramaTelemetry {
   private static final List<Double> BUCKETS =
       List.of(
           0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 120.0, 300.0);
+
+  private static final AttributeKey<String> CIRCUIT = AttributeKey.stringKey("brama.circuit");
+  private static final AttributeKey<String> OUTCOME = AttributeKey.stringKey("brama.outcome");
 
   private BramaTelemetry() {}
 
@@ -55,23 +59,21 @@ public final class BramaTelemetry {
         @Nullable String cause) {
       Span span = spanOfCall instanceof Span own && own.isRecording() ? own : Span.getInvalid();
       String name = circuit.identifier();
-      span.setAttribute("brama.circuit", name).setAttribute("brama.outcome", Json.nameOf(outcome));
-      var labels =
-          Attributes.builder()
-              .put("brama.circuit", name)
-              .put("brama.outcome", Json.nameOf(outcome));
+      Attributes labels = Attributes.of(CIRCUIT, name, OUTCOME, Json.nameOf(outcome));
+      span.setAllAttributes(labels);
       if (!circuit.scope().isEmpty()) {
-        labels.put("brama.scope", circuit.scope());
+        labels = labels.toBuilder().put("brama.scope", circuit.scope()).build();
       }
       if (cause == null) {
-        durations.record((double) duration / Clock.SECOND, labels.build());
+        durations.record((double) duration / Clock.SECOND, labels);
       } else {
+        labels = labels.toBuilder().put("brama.rejection.cause", cause).build();
         // A failover overwrites the first two attributes of the span, but leaves these in place.
         span.setAttribute("brama.rejection.cause", cause)
             .setAttribute("brama.rejection.circuit", name)
-            .addEvent("brama.rejected", labels.put("brama.rejection.cause", cause).build());
+            .addEvent("brama.rejected", labels);
       }
-      calls.add(1, labels.build());
+      calls.add(1, labels);
     }
 
     @Override

@@ -1,7 +1,7 @@
 package brama.client;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assertions.assertSame;
 
 import brama.client.internal.admission.Gate;
 import brama.client.internal.admission.Scope;
@@ -64,7 +64,7 @@ class LoadTest {
           circuit.acquire().detach();
           assertEquals(1, runningInACall());
           circuit.pastCall(Duration.ZERO).succeed();
-          assertTrue(Scope.isInsideCall(gate));
+          assertSame(outer, Scope.outerCall(gate));
           circuit.pastCall(Duration.ZERO).succeed();
           assertEquals(0, running.getAsLong());
           assertEquals(1, runningInACall());

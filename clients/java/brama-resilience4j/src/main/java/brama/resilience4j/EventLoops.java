@@ -1,6 +1,6 @@
 package brama.resilience4j;
 
-import java.util.Arrays;
+import brama.client.internal.base.Types;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.Executor;
@@ -16,17 +16,14 @@ final class EventLoops {
           "kotlinx.coroutines.scheduling.CoroutineScheduler$Worker",
           "org.xnio.nio.WorkerThread"); // Undertow
 
-  private static final ClassValue<Boolean> MARKED =
-      new ClassValue<>() {
-        @Override
-        protected Boolean computeValue(Class<?> type) {
-          return MARKS.stream().anyMatch(type.getName()::endsWith)
-              || Arrays.stream(type.getInterfaces()).anyMatch(this::get)
-              || (type.getSuperclass() != null && get(type.getSuperclass()));
-        }
-      };
+  private static final ClassValue<Boolean> MARKED = Types.cache(EventLoops::isMarked);
 
   private EventLoops() {}
+
+  private static boolean isMarked(Class<?> type) {
+    return MARKS.stream().anyMatch(type.getName()::endsWith)
+        || Types.parents(type).anyMatch(MARKED::get);
+  }
 
   static boolean isCurrent() {
     return MARKED.get(Thread.currentThread().getClass());

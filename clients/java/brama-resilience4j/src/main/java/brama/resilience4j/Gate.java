@@ -3,6 +3,7 @@ package brama.resilience4j;
 import brama.client.Admission;
 import brama.client.Call;
 import brama.client.Circuit;
+import brama.client.internal.api.Guard;
 import brama.resilience4j.Decision.Wait;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
@@ -23,17 +24,24 @@ final class Gate {
     this.probes = probes;
   }
 
-  /** Waits for the cluster as the client does, except on an event loop. */
-  Decision decide() {
-    return decideAfter(null);
+  /**
+   * Waits for the cluster as the client does, except on an event loop.
+   *
+   * @param keepsCall whether the caller keeps the client's call. If not, it may get none
+   */
+  Decision decide(boolean keepsCall) {
+    return decideAfter(null, keepsCall);
   }
 
-  private Decision decideAfter(@Nullable Wait last) {
+  private Decision decideAfter(@Nullable Wait last, boolean keepsCall) {
     Phase phase = tracker.current();
     Decision own = inProcess(phase, last, false);
     if (own != null) {
       Wait wait = own.pending();
-      return wait != null && await(wait) ? decideAfter(wait) : counted(own);
+      return wait != null && await(wait) ? decideAfter(wait, keepsCall) : counted(own);
+    } else if (!keepsCall && circuit instanceof Guard guard && guard.admitsUnseen()) {
+      tracker.firstViewIsDue();
+      return Decision.ADMITTED;
     } else if (!EventLoops.isCurrent()) {
       return of(circuit.admit());
     }

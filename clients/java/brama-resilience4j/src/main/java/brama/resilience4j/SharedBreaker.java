@@ -117,10 +117,10 @@ final class SharedBreaker implements CircuitBreaker {
     }
   }
 
-  private Decision takeDecision() {
+  private Decision takeDecision(boolean keepsCall) {
     Prepared prepared = PREPARED.get();
     if (prepared == null || !prepared.breaker().equals(this)) {
-      return gate.decide();
+      return gate.decide(keepsCall);
     }
     PREPARED.remove();
     return prepared.decision();
@@ -128,7 +128,7 @@ final class SharedBreaker implements CircuitBreaker {
 
   /** Admits a stream, whose subscriber keeps the client's call so that it can report each item. */
   Subscriber subscribe() {
-    Decision decision = takeDecision();
+    Decision decision = takeDecision(true);
     if (!admits(decision)) {
       throw createCallNotPermittedException(this);
     }
@@ -168,7 +168,7 @@ final class SharedBreaker implements CircuitBreaker {
 
   @Override
   public boolean tryAcquirePermission() {
-    Decision decision = takeDecision();
+    Decision decision = takeDecision(false);
     if (!admits(decision)) {
       return false;
     }
@@ -213,7 +213,7 @@ final class SharedBreaker implements CircuitBreaker {
   /** The annotation uses this. It keeps the client's call, so a slow call counts before its end. */
   @Override
   public <T> T executeCheckedSupplier(CheckedSupplier<T> supplier) throws Throwable {
-    Decision decision = gate.decide();
+    Decision decision = gate.decide(true);
     if (!admits(decision)) {
       throw createCallNotPermittedException(this);
     }
@@ -234,7 +234,7 @@ final class SharedBreaker implements CircuitBreaker {
   @Override
   public <T> CompletionStage<T> executeCompletionStage(Supplier<CompletionStage<T>> supplier) {
     var promise = new CompletableFuture<T>();
-    start(gate.decide(), supplier, promise);
+    start(gate.decide(true), supplier, promise);
     return promise;
   }
 

@@ -12,8 +12,6 @@ public abstract class CallState {
   static final int STREAMING = 2;
   static final int ENDED = 3;
 
-  static final int NO_CELL = -1;
-
   private static final int MAX_INNER_FAILURES = 3;
 
   private static final AtomicIntegerFieldUpdater<CallState> PHASE =
@@ -23,7 +21,7 @@ public abstract class CallState {
   public final long began;
 
   /** The duration after which the call is slow, or 0 if the policy counts no slow calls. */
-  public final long slow;
+  final long slow;
 
   // `Decide` sets the next fields before the program gets the ticket.
   public String permit = "";
@@ -44,14 +42,14 @@ public abstract class CallState {
   /** Null until the first item. */
   volatile Streams.@Nullable Progress stream;
 
-  /** Null unless the call counts for the load. */
+  /** Null unless the call has a slot of its own. */
   @Nullable Cohort cohort;
 
   /** The outer call whose slot this call shares. */
-  public @Nullable CallState slotOwner;
+  @Nullable CallState slotOwner;
 
   /** Whether this is a past call that can be an inner one, of a call on another thread. */
-  public boolean isStray;
+  boolean isStray;
 
   // Only probes use the next fields: their half-open period, and the thread that has begun them.
   @Nullable Object period;
@@ -64,9 +62,6 @@ public abstract class CallState {
 
   /** Whether its caller has given up on the call, and no drop limit judges that. */
   boolean abandoned;
-
-  /** The place in {@link RunningCalls}. An int would enlarge each ticket. */
-  short cell = NO_CELL;
 
   /** The status of a response from 400 to 499 that counts as a success, or 0. */
   short clientError;
@@ -97,10 +92,6 @@ public abstract class CallState {
 
   public boolean hasItems() {
     return stream != null;
-  }
-
-  boolean hasOwnSlot() {
-    return cohort != null && !cohort.isShared();
   }
 
   /**

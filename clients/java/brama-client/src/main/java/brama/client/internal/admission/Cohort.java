@@ -1,6 +1,5 @@
 package brama.client.internal.admission;
 
-import brama.client.internal.base.Clock;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.LongAdder;
 
@@ -11,14 +10,14 @@ import java.util.concurrent.atomic.LongAdder;
  *
  * @param detached how many of the running calls are detached: see {@link Scope}
  */
-record Cohort(long since, LongAdder running, AtomicLong detached) {
+public record Cohort(long since, LongAdder running, AtomicLong detached) {
   Cohort(long since) {
     this(since, new LongAdder(), new AtomicLong());
   }
 
-  /** Returns whether this is the marker for calls that have no slot of their own. */
-  boolean isShared() {
-    return since == Clock.NEVER;
+  /** Returns the running calls without the detached ones. */
+  long attached() {
+    return running.sum() - detached.get();
   }
 
   /** Takes one detached call off the count. Returns false if there is none. */

@@ -80,19 +80,13 @@ public final class Decide {
     }
 
     // 7. Shedding and limit. An inner call that shares its slot needs no check.
-    boolean sheds = view.json.has("shedding");
-    if (sheds && caller.outer != null && caller.outer.sharesSlot()) {
+    if (view.sheds && caller.outer != null && caller.outer.sharesSlot()) {
       return start(gate, caller, gate.origin(), now);
     }
-    if (view.limited ? !gate.load.admits(now) : sheds && !isInShare(view, now)) {
+    // 8. Ramp, whose share is checked like that of a shedding.
+    if (view.limited ? !gate.load.admits(now) : !isInShare(view, now)) {
       return rejectExcess(gate, caller, view, now);
     }
-
-    // 8. Ramp.
-    if (!sheds && !view.limited && !isInShare(view, now)) {
-      return rejectExcess(gate, caller, view, now);
-    }
-
     // 9. Throttle, and 10. Admit.
     return admitUnlessThrottled(gate, caller, now);
   }
@@ -246,13 +240,10 @@ public final class Decide {
 
   private static Ticket start(Gate gate, Caller caller, Origin origin, long now) {
     var ticket = new Ticket(gate, caller.handle, origin, now, gate.view.slow);
-    gate.load.begin(ticket, caller.timeout, caller.outer);
+    ticket.start(caller.timeout, caller.outer);
     ticket.waited = now - caller.askedAt;
     ticket.span = caller.span;
     ticket.duringOutage = gate.view.down;
-    if (ticket.slow > 0) {
-      gate.running.add(ticket);
-    }
     return ticket;
   }
 
@@ -289,7 +280,7 @@ public final class Decide {
     } else if (state != State.CLOSED) {
       return gate.view.mode == Mode.FORCED_OPEN ? RejectionKind.FORCED : ofState;
     }
-    return gate.view.json.has("shedding") ? RejectionKind.SHEDDING : RejectionKind.RAMP;
+    return gate.view.sheds ? RejectionKind.SHEDDING : RejectionKind.RAMP;
   }
 
   private static Rejection reject(

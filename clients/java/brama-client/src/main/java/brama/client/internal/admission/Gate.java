@@ -9,6 +9,7 @@ import brama.client.Snapshot;
 import brama.client.State;
 import brama.client.internal.admission.context.GateContext;
 import brama.client.internal.admission.context.ViewSource;
+import brama.client.internal.admission.items.Sampler;
 import brama.client.internal.admission.offline.OfflineBreaker;
 import brama.client.internal.admission.rejection.Backlog;
 import brama.client.internal.admission.rejection.RetryDelay;
@@ -24,7 +25,6 @@ import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.concurrent.locks.ReentrantLock;
 import java.util.function.BiConsumer;
 import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
@@ -35,12 +35,17 @@ import org.jspecify.annotations.Nullable;
  * decide. {@link Decide} admits the calls, and {@link Recorder} counts their outcomes. See "Gates
  * and views" in docs/internals/protocol.md.
  *
- * <p>One lock guards the gate and its parts, through {@link #get} and {@link #change}. Its holder
- * never waits, runs no application code, and takes no lock of another gate.
+ * <p>The gate's monitor is the lock of all its parts, and {@link #get} and {@link #change} take it.
+ * Its holder never waits, runs no application code, and takes no lock of another gate.
  */
 public final class Gate extends GateState {
-  public final Lane lane = new Lane(this::refresh);
-  public final RunningCalls running = new RunningCalls();
+  /** A success that began this near to the end of the last one need not read the clock. */
+  private static final long NEAR = Clock.MILLI / 20;
+
+  /** This many first calls are marked, and then one in as many. */
+  private static final int MARKED = 64;
+
+  public final Lane lane = new Lane();
   public final Load load = new Load();
   public final Probes probes = new Probes(this);
   public final ReportBuffer buffer = new ReportBuffer(this, load, probes);
@@ -52,13 +57,20 @@ public final class Gate extends GateState {
   final RetryDelay retryDelay = new RetryDelay();
   final Backlog backlog = new Backlog();
 
+  /** Whether a call has found an outer call of this circuit. */
+  volatile boolean nests;
+
+  /** Counts up to {@link #MARKED}. A lost update only marks one more call. */
+  private int firstCalls;
+
   /** The program's listeners. Each gets the circuit's description before and after a change. */
   public final List<BiConsumer<Snapshot, Snapshot>> listeners = new CopyOnWriteArrayList<>();
 
   /** Whether {@link #report} has come over a stream. */
   public boolean streamed;
 
-  private final ReentrantLock lock = new ReentrantLock();
+  /** Whether the next tick of the client's timer includes this gate. */
+  private volatile boolean ticks;
 
   /** The next time at which the gate changes without a call or a message. */
   private volatile long dueAt = NEVER;
@@ -72,18 +84,13 @@ public final class Gate extends GateState {
   }
 
   /** Runs {@code action} with the lock, on a gate that is up to date, and publishes the changes. */
-  public <T extends @Nullable Object> T get(long now, Supplier<T> action) {
-    lock.lock();
+  public synchronized <T extends @Nullable Object> T get(long now, Supplier<T> action) {
     try {
       chooseBreaker(now);
       recorder.countLane();
       return action.get();
     } finally {
-      try {
-        publish(now);
-      } finally {
-        lock.unlock();
-      }
+      publish(now);
     }
   }
 
@@ -111,16 +118,64 @@ public final class Gate extends GateState {
   }
 
   /**
-   * Does the work that the passing time causes. Runs ten times a second, mostly without the lock.
+   * Returns whether the next call gets a {@link Scope}. In a healthy circuit, that matters only if
+   * a limit begins during a call with inner calls. So only a sample gets one, until it finds such a
+   * call.
    */
+  public boolean marksCall() {
+    if (!report.load()) {
+      return false;
+    } else if (firstCalls < MARKED) {
+      firstCalls++;
+      return true;
+    }
+    return nests || lane.open == null || view.sheds || Sampler.draw() < 1.0 / MARKED;
+  }
+
+  /**
+   * Counts an ordinary success without the lock. Returns false if it needs the lock after all.
+   *
+   * @param stated the duration of the call, or -1 if it has run from {@code began} until now
+   * @param draw a random number from 0 to 1. A low one samples the call
+   */
+  public boolean succeedOnLane(Origin origin, long began, long stated, double draw) {
+    Lane.Open open = lane.open;
+    if (open == null || !open.takes(origin, draw) || began < context.stalls.resumedAt) {
+      return false;
+    }
+    boolean timed = report.load() && load.wantsDuration(draw);
+    if (timed || began <= context.stalls.tickedAt || Math.abs(began - succeededAt) > NEAR) {
+      long now = Clock.read();
+      succeededAt = now;
+      if (timed) {
+        load.onSuccess(stated >= 0 ? stated : now - began);
+      }
+    }
+    if (!lane.succeed(open)) {
+      refresh();
+    }
+    tickSoon();
+    return true;
+  }
+
+  /** Collects the lane's successes, and does the work that the passing time causes. */
   public void tick(long now) {
-    running.forSlow(now, ticket -> change(() -> recorder.onSlow(ticket, now)));
+    ticks = false;
     if (now >= dueAt || lane.hasSuccesses()) {
       change(
           () -> {
             permits.returnOldPermit(now);
             recorder.rateAlarm.fireIfDue(now);
           });
+    } else if (dueAt != NEVER) {
+      tickSoon();
+    }
+  }
+
+  private void tickSoon() {
+    if (!ticks) {
+      ticks = true;
+      context.uplink.tickSoon(name);
     }
   }
 
@@ -238,7 +293,7 @@ public final class Gate extends GateState {
               + " for all processes. `brama mode` ends that");
     }
     view = next;
-    load.follow(message.object("limit"), now);
+    load.follow(next, now);
     permits.returnOldPermit(now);
   }
 
@@ -344,6 +399,9 @@ public final class Gate extends GateState {
     next = Math.min(next, readiness.publish(now));
     if (dueAt != next) {
       dueAt = next;
+    }
+    if (next != NEVER) {
+      tickSoon();
     }
     if (announced.state() != (local == null ? view.state : local.state)
         || announced.shared() != (local == null && !context.status.isAlone())

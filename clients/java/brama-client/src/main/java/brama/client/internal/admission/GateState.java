@@ -145,7 +145,7 @@ public abstract class GateState {
     return hold == null
         && view.admit == Admit.ALL
         && !view.limited
-        && !view.json.has("shedding")
+        && !view.sheds
         && view.admittedShare(now) >= 1;
   }
 }

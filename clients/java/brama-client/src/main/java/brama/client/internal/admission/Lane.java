@@ -44,28 +44,19 @@ public final class Lane {
 
   private final LongAdder successes = new LongAdder();
 
-  /** Takes the gate's lock, and so moves the successes to the gate. */
-  private final Runnable drain;
-
   /** How many of the successes the gate has taken so far. */
   private volatile long taken;
-
-  Lane(Runnable drain) {
-    this.drain = drain;
-  }
 
   void set(@Nullable Open next) {
     origin = next == null ? origin : next.origin;
     open = next;
   }
 
-  /** Counts a success. If the lane has changed meanwhile, the gate takes the count at once. */
+  /** Counts a success. Returns false if the lane has changed, so the gate must take it at once. */
   @SuppressWarnings("ReferenceEquality") // An equal lane can have been closed in between.
-  void succeed(Open used) {
+  boolean succeed(Open used) {
     successes.increment();
-    if (open != used) {
-      drain.run();
-    }
+    return open == used;
   }
 
   boolean hasSuccesses() {

@@ -3,33 +3,31 @@ package brama.client.internal.admission;
 import static brama.client.internal.base.Clock.MILLI;
 import static java.util.concurrent.ThreadLocalRandom.current;
 
-import brama.client.Outcome;
+import brama.client.internal.admission.view.View;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
-import brama.client.internal.outcome.Cause;
+import java.util.ArrayList;
+import java.util.List;
 import org.jspecify.annotations.Nullable;
 
 /**
- * Measures the concurrency and latency of an adaptive circuit's calls, and enforces its concurrency
- * limit. The methods with a parameter {@code now} need the gate's lock. The others also run on the
- * fast path. See "Limit" in docs/internals/protocol.md.
+ * Counts the running calls of any circuit. For an adaptive one, it also measures their latency and
+ * enforces the concurrency limit. The methods with a parameter {@code now} need the gate's lock,
+ * and the others also run on the fast path. See "Limit" in docs/internals/protocol.md.
  */
 public final class Load {
   private static final long PERIOD_WITHOUT_LIMIT = 600 * Clock.SECOND;
 
-  /**
-   * Reading the clock costs time. So after each report, so many successes are timed, and then one
-   * in so many.
-   */
+  /** Reading the clock is slow, so a report times this many successes, and then one in as many. */
   private static final int TIMED = 256;
-
-  /** The cohort of inner calls, which do not count as running. Their duration still counts. */
-  private static final Cohort SHARED_SLOT = new Cohort(Clock.NEVER);
 
   /** The cohort of the current period. {@link #old} is that of the period before. */
   private volatile Cohort young = new Cohort(-Clock.NEVER);
 
   private volatile Cohort old = new Cohort(-Clock.NEVER);
+
+  /** Earlier cohorts whose calls have lost their slots, but still run. */
+  private final List<Cohort> overdue = new ArrayList<>();
 
   /** A random number from 0 to 1 that is added to the number of slots before rounding down. */
   private volatile double rounding = current().nextDouble();
@@ -52,6 +50,7 @@ public final class Load {
   /** The successes timed since the last report. A lost update only causes one more measurement. */
   private int timed;
 
+  private volatile boolean limited;
   private Json limit = Json.EMPTY;
   private long period = PERIOD_WITHOUT_LIMIT;
 
@@ -61,11 +60,12 @@ public final class Load {
 
   private long filledAt;
 
-  /** Takes the limit of a new view. {@code next} is empty if the view has no limit. */
-  void follow(Json next, long now) {
+  /** Takes the limit of a new view, or its absence. */
+  void follow(View view, long now) {
     advance(now);
-    limit = next;
-    long longest = Clock.millis(next, "max_call_ms", 0);
+    limited = view.limited;
+    limit = view.json.object("limit");
+    long longest = Clock.millis(limit, "max_call_ms", 0);
     period = longest > 0 ? longest : PERIOD_WITHOUT_LIMIT;
     rotatedAt = Math.max(rotatedAt, now - period); // A shorter period must not forget young calls.
   }
@@ -87,6 +87,16 @@ public final class Load {
         .put("timeout_ms", Math.min((known > 0 ? known : timedOut) / MILLI, Integer.MAX_VALUE));
   }
 
+  /** Returns the calls that wait for an answer, also those that have lost their slots. */
+  long unanswered(long now) {
+    advance(now);
+    long sum = young.attached() + old.attached();
+    for (Cohort cohort : overdue) {
+      sum += cohort.attached();
+    }
+    return Math.max(sum, 0);
+  }
+
   private long knownTimeout() {
     long ofStream = streamLimit;
     return ofStream >= 0 ? ofStream : timeout;
@@ -100,76 +110,76 @@ public final class Load {
     tokens = rate > 0 ? Math.min(2 + rate / 2, tokens + gained) : 1;
     filledAt = Math.max(now, filledAt);
     if (now - rotatedAt >= period) {
+      overdue.add(old);
+      old = young;
       // If a whole further period has passed, the young cohort is too old to count as well.
-      old = now - rotatedAt < 2 * period ? young : new Cohort(now - period);
+      if (now - rotatedAt >= 2 * period) {
+        overdue.add(old);
+        old = new Cohort(now - period);
+      }
+      overdue.removeIf(
+          each -> each.attached() <= 0 || now - each.since() >= 2 * PERIOD_WITHOUT_LIMIT);
       young = new Cohort(now);
       rotatedAt = now - (now - rotatedAt) % period;
     }
     return Math.max(young.running().sum() + old.running().sum(), 0);
   }
 
-  /** Counts an admitted call as running. {@code limitOfCall} is its timeout, or {@code NEVER}. */
-  public void begin(CallState ticket, long limitOfCall, @Nullable CallState outer) {
-    if (ticket.gate().report.load()) {
-      boolean isInner = outer != null && outer.sharesSlot();
-      ticket.slotOwner = isInner ? outer : null;
-      ticket.cohort = isInner ? SHARED_SLOT : young;
-      if (!isInner) {
-        ticket.cohort.running().increment();
-      }
-      if (limitOfCall != Clock.NEVER && limitOfCall != timeout) {
-        timeout = limitOfCall;
-      }
+  /** Counts a call as running, and returns what {@link #free} needs. */
+  public Cohort takeSlot() {
+    Cohort cohort = young;
+    cohort.running().increment();
+    return cohort;
+  }
+
+  public void free(Cohort cohort) {
+    if (limited) {
+      rounding = current().nextDouble();
+    }
+    cohort.running().decrement();
+  }
+
+  /** Notes the timeout of a call, which is {@code NEVER} without one. */
+  void onBegin(long limitOfCall) {
+    if (limitOfCall != Clock.NEVER && limitOfCall != timeout) {
+      timeout = limitOfCall;
     }
   }
 
-  /**
-   * Gives a past call the slot of a detached one. Its start is not exact, so both cohorts are
-   * tried.
-   */
-  public void resume(CallState ticket) {
-    if (ticket.gate().report.load() && ticket.began >= old.since()) {
-      Cohort likely = ticket.began >= young.since() ? young : old;
-      Cohort other = ticket.began >= young.since() ? old : young;
-      ticket.cohort = likely.attach() ? likely : other.attach() ? other : null;
+  /** Returns the slot of a detached call. Its start is not exact, so both cohorts are tried. */
+  @Nullable Cohort attach(long began) {
+    Cohort likely = began >= young.since() ? young : old;
+    Cohort other = began >= young.since() ? old : young;
+    return began < old.since() ? null : likely.attach() ? likely : other.attach() ? other : null;
+  }
+
+  /** Returns whether a success on the fast path is timed. {@code draw} is random, from 0 to 1. */
+  boolean wantsDuration(double draw) {
+    // Any success can show that the guessed timeout is wrong.
+    return timed < TIMED
+        || draw < 1.0 / TIMED
+        || streamLimit >= 0
+        || (timedOut > 0 && timeout == 0);
+  }
+
+  void onSuccess(long duration) {
+    timed = Math.min(timed + 1, TIMED);
+    success = Math.max(duration, 1000);
+    if (timedOut > 0 && duration > timedOut && knownTimeout() == 0) {
+      timedOut = 0;
+    }
+    if (streamLimit >= 0) {
+      streamLimit = -1;
     }
   }
 
   /** For the load, a stream ends with its first item, for which it had {@code limitOfItem}. */
-  void onFirstItem(CallState ticket, long limitOfItem) {
-    end(ticket, Outcome.SUCCESS, null);
-    ticket.cohort = null;
+  void onFirstItem(long duration, long limitOfItem) {
+    onSuccess(duration);
     streamLimit = limitOfItem == Clock.NEVER ? 0 : limitOfItem;
   }
 
-  /** Frees the slot of a call, and notes the duration of a success or a timeout. */
-  void end(CallState ticket, Outcome outcome, @Nullable Cause failure) {
-    if (ticket.cohort != null && !ticket.cohort.isShared()) {
-      // A slot is free again, so round the number of slots anew.
-      if (ticket.gate().view.limited) {
-        rounding = current().nextDouble();
-      }
-      ticket.cohort.running().decrement();
-    } else if (!ticket.gate().report.load()) {
-      return; // The node does not ask for the load, so it needs no duration.
-    }
-    // A success that takes longer than the guessed timeout shows that the guess is wrong. So each
-    // success is measured while there is a guess.
-    boolean guesses = timedOut > 0 && knownTimeout() == 0;
-    if (streamLimit >= 0 && outcome == Outcome.SUCCESS) {
-      streamLimit = -1;
-    }
-    if (outcome == Outcome.SUCCESS
-        && ticket.clientError == 0
-        && (timed < TIMED || guesses || current().nextInt(TIMED) == 0)) {
-      timed = Math.min(timed + 1, TIMED);
-      long took = Math.max(ticket.duration(Clock.read()), 1000);
-      success = took;
-      if (guesses && took > timedOut) {
-        timedOut = 0;
-      }
-    } else if (failure != null && failure.isTimeout()) {
-      timedOut = ticket.duration(Clock.read());
-    }
+  void onTimeout(long duration) {
+    timedOut = duration;
   }
 }

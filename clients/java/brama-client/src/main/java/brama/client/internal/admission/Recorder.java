@@ -14,7 +14,6 @@ import brama.client.internal.admission.view.View;
 import brama.client.internal.admission.view.View.Reporting;
 import brama.client.internal.base.Clock;
 import brama.client.internal.outcome.Cause;
-import java.util.concurrent.ThreadLocalRandom;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -75,7 +74,7 @@ public final class Recorder {
     } else if (outcome == Outcome.IGNORED) {
       gate.unanswered.onIgnored(ticket, now);
     } else {
-      gate.unanswered.onAnswers(1);
+      gate.unanswered.onAnswer();
     }
     if (ticket.probe) {
       // If the end is reported, siblings wait for the answer too.
@@ -108,7 +107,8 @@ public final class Recorder {
       buffer.addCompleted();
     } else if (!wasSlow || ticket.permit.isEmpty()) {
       // A permit gets only one outcome. For a slow probe, that was "slow".
-      countResult(call, failure, draw, now).broken += broken ? 1 : 0;
+      countResult(call, failure, failure != null && realFailure == null, draw, now).broken +=
+          broken ? 1 : 0;
     }
     if (broken) {
       streams.onBreak(ticket.duration(now));
@@ -121,7 +121,7 @@ public final class Recorder {
 
   /** Counts the first item of a stream as its answer and, while streams work, as a success. */
   void onFirstItem(CallState ticket, boolean countedSlow, long now) {
-    gate.unanswered.onAnswers(1);
+    gate.unanswered.onAnswer();
     boolean pausedProbe = ticket.probe && spansPause(ticket);
     var stream = new Streams.Progress(now, countedSlow || (!pausedProbe && ticket.isSlow(now)));
     if (stream.wasSlow && !countedSlow) {
@@ -155,8 +155,7 @@ public final class Recorder {
     stream.counted = true;
     probes.onCounted();
     buffer.expire(now);
-    double draw = ThreadLocalRandom.current().nextDouble();
-    countResult(callOf(ticket, false), null, draw, now).firstItems++;
+    countResult(callOf(ticket, false), null, false, Sampler.draw(), now).firstItems++;
   }
 
   /** Counts the successes that took the lane. None of them was sampled. */
@@ -168,8 +167,8 @@ public final class Recorder {
       long time =
           Math.max(Math.min(gate.context.stalls.tickedAt, Clock.read()), buffer.recoveredAt);
       buffer.expire(time);
-      gate.unanswered.onAnswers(count);
-      countResult(new Calls(lane.origin, "", false, count, 0), null, 1, time);
+      gate.unanswered.onAnswer();
+      countResult(new Calls(lane.origin, "", false, count, 0), null, false, 1, time);
     }
   }
 
@@ -212,15 +211,15 @@ public final class Recorder {
 
   /**
    * Counts successes or a failure, and checks whether they need a report or meet a rule. Returns
-   * their item.
+   * their item. An {@code excused} failure is a client error.
    */
-  private Item countResult(Calls calls, @Nullable Cause failure, double draw, long now) {
+  private Item countResult(
+      Calls calls, @Nullable Cause failure, boolean excused, double draw, long now) {
     Reporting report = gate.report;
     boolean failed = failure != null;
     boolean hasPermit = !calls.permit().isEmpty();
     boolean sampled = hasPermit || Sampler.samples(report, gate.context.pace, failed, draw);
     Item item = buffer.addResult(calls, failure, sampled, now);
-    boolean excused = failure != null && gate.excuses(failure);
     if (!excused) {
       offline.feedShadow(calls.count(), failed, now);
     }

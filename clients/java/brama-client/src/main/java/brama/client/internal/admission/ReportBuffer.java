@@ -153,11 +153,12 @@ public final class ReportBuffer {
     }
     probes.onSent();
     List<Taken> items = outcomes.take(gate.report, gate.view.generation, regular);
-    double share = Sampler.share(gate.report, gate.context.pace);
-    Json state = gate.report.load() ? load.state(share, now) : null;
-    items.forEach(taken -> taken.item().put("load", state));
+    if (gate.report.load() && !items.isEmpty()) {
+      Json state = load.state(Sampler.share(gate.report, gate.context.pace), now);
+      items.forEach(taken -> taken.item().put("load", state));
+    }
     if (regular) {
-      gate.unanswered.addTo(items, now);
+      gate.unanswered.addTo(items, load.unanswered(now), now);
     }
     return items;
   }

@@ -43,10 +43,6 @@ public final class Scope {
     }
   }
 
-  public static boolean isInsideCall(GateState gate) {
-    return find(gate) != null;
-  }
-
   public static @Nullable CallState outerCall(GateState gate) {
     Scope scope = find(gate);
     return scope == null ? null : scope.ticket;
@@ -72,7 +68,7 @@ public final class Scope {
   }
 
   /** Notes that this thread reports the end of a call, which can be one that it has detached. */
-  public static void onPastCall(GateState gate) {
+  static void onPastCall(GateState gate) {
     Scope scope = find(gate);
     if (scope != null && scope.isOwn() && scope.detached > 0) {
       scope.detached--;

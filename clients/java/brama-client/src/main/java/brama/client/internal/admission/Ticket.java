@@ -6,7 +6,9 @@ import brama.client.Failure;
 import brama.client.Outcome;
 import brama.client.RejectedException;
 import brama.client.internal.admission.context.Handle;
+import brama.client.internal.admission.items.Sampler;
 import brama.client.internal.admission.view.Origin;
+import brama.client.internal.base.Alarms.Alarm;
 import brama.client.internal.base.Checks;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Stalls;
@@ -17,7 +19,6 @@ import brama.client.internal.outcome.FailureKind;
 import brama.client.internal.outcome.Responses;
 import brama.client.internal.outcome.Results;
 import java.time.Duration;
-import java.util.concurrent.ThreadLocalRandom;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -26,18 +27,75 @@ import org.jspecify.annotations.Nullable;
  * Scope} explains detached and past calls. See "Decide" in docs/internals/protocol.md.
  */
 public final class Ticket extends CallState implements Call {
-  /** A call that began so near to the last timed success need not read the clock. */
-  private static final long NEAR = Clock.MILLI / 20;
 
   private final Gate gate;
 
   private final Handle handle;
 
+  /** Whether {@link Gate#marksCall} has already chosen this call. */
+  public boolean marked;
+
+  /** Counts the call as slow while it still runs, since a dependency that hangs ends no call. */
+  private @Nullable Alarm slowAlarm;
+
   public Ticket(Gate gate, Handle handle, Origin origin, long began, long slow) {
     super(origin, began, slow);
     this.gate = gate;
     this.handle = handle;
-    gate.unanswered.admitted.increment();
+  }
+
+  /** Returns a call that began at that time, for an adapter that tells only its end. */
+  public static Ticket past(Gate gate, Handle handle, long began) {
+    var ticket = new Ticket(gate, handle, gate.originAt(began), began, gate.view.slow);
+    if (gate.report.load()) {
+      ticket.slotOwner = Scope.outerCall(gate);
+      ticket.isStray = ticket.slotOwner == null;
+      Scope.onPastCall(gate);
+      ticket.cohort = gate.load.attach(began);
+    }
+    return ticket;
+  }
+
+  /** Returns the ticket of a call that has begun without one, and has taken that slot. */
+  public static Ticket late(Gate gate, Handle handle, Origin origin, long began, Cohort slot) {
+    var ticket = new Ticket(gate, handle, origin, began, 0);
+    ticket.cohort = slot;
+    return ticket;
+  }
+
+  /** Counts the call as running. {@code outer} is the call of this circuit around it, if any. */
+  public void start(long timeout, @Nullable CallState outer) {
+    gate.load.onBegin(timeout);
+    slotOwner = outer != null && outer.sharesSlot() ? outer : null;
+    cohort = slotOwner == null ? gate.load.takeSlot() : null;
+    if (outer != null && !gate.nests) {
+      gate.nests = true;
+    }
+    if (slow > 0) {
+      slowAlarm = gate.context.alarms.set(began + slow, this::checkIfSlow);
+    }
+  }
+
+  private void checkIfSlow() {
+    long now = gate.context.stalls.now();
+    if (isSlow(now)) {
+      gate.change(() -> gate.recorder.onSlow(this, now));
+    } else if (isRunning() && !hasItems()) {
+      // A process pause or the reader of a body has used a part of the time.
+      slowAlarm = gate.context.alarms.set(now + Stalls.TICK, this::checkIfSlow);
+    }
+  }
+
+  /** Frees what a call holds until its answer: its slot and its alarm. */
+  private void release() {
+    Cohort slot = cohort;
+    if (slot != null) {
+      cohort = null;
+      gate.load.free(slot);
+    }
+    if (slowAlarm != null) {
+      slowAlarm.cancel();
+    }
   }
 
   @Override
@@ -68,7 +126,8 @@ public final class Ticket extends CallState implements Call {
   public <T extends @Nullable Object, E extends Throwable> T inside(Circuit.Work<T, E> work)
       throws E {
     // A call that only borrows a slot gets no scope, or it could lend the slot on after its owner.
-    return probe || overdue || hasOwnSlot() ? Scope.run(this, work) : work.call();
+    boolean needsScope = probe || overdue || (cohort != null && (marked || gate.marksCall()));
+    return needsScope ? Scope.run(this, work) : work.call();
   }
 
   @Override
@@ -96,8 +155,8 @@ public final class Ticket extends CallState implements Call {
     if (was != ENDED && known != null) {
       gate.recorder.onLaterItem(this, known, now);
     } else if (was != ENDED) {
-      gate.running.remove(this);
-      gate.load.onFirstItem(this, limit);
+      release();
+      gate.load.onFirstItem(duration(now), limit);
       gate.succeededAt = now;
       gate.recorder.onFirstItem(this, was == SLOW, now);
     }
@@ -117,7 +176,17 @@ public final class Ticket extends CallState implements Call {
 
   /** Ends a stream whose next item has not arrived within {@code limit}. */
   public void timeOut(long limit) {
-    end(Outcome.FAILURE, handle.classifier().timeout("the stream was silent for ", limit));
+    end(Outcome.FAILURE, Cause.timeout("the stream was silent for ", limit));
+  }
+
+  /** Counts a success that the lane has refused. Drawing again would make samples too rare. */
+  public void countSuccess(double draw) {
+    count(Outcome.SUCCESS, null, draw);
+  }
+
+  /** Counts a passed timeout as {@link #count} does, so the client's timer may call this. */
+  public @Nullable Outcome countTimeout(long limit) {
+    return count(Outcome.FAILURE, Cause.timeout("timed out after ", limit), Sampler.draw());
   }
 
   @Override
@@ -195,19 +264,17 @@ public final class Ticket extends CallState implements Call {
     if (probe || hasItems()) {
       cancelled = true;
       ignore();
-    } else if (becomeEnded() != ENDED) {
-      gate.unanswered.forgotten.increment();
-      gate.running.remove(this);
-      gate.load.end(this, Outcome.IGNORED, null);
+    } else if (isRunning() && becomeEnded() != ENDED) {
+      release();
     }
   }
 
   @Override
   public void detach() {
     // The call keeps its slot until the adapter tells its end as a past call.
-    if (cohort != null && isRunning()) {
+    if (gate.report.load() && isRunning()) {
       Scope.onDetach(this);
-      if (!cohort.isShared()) {
+      if (cohort != null) {
         cohort.detached().incrementAndGet();
       }
       cohort = null;
@@ -279,7 +346,7 @@ public final class Ticket extends CallState implements Call {
   }
 
   private Outcome end(Outcome outcome, @Nullable Cause failure) {
-    Outcome counted = count(outcome, failure);
+    Outcome counted = count(outcome, failure, Sampler.draw());
     tell(counted);
     return counted == null ? Outcome.IGNORED : counted;
   }
@@ -295,43 +362,30 @@ public final class Ticket extends CallState implements Call {
    * Ends the call without running code of the program. Returns how it has counted, or null if it
    * had already ended.
    */
-  public @Nullable Outcome count(Outcome outcome, @Nullable Cause failure) {
+  private @Nullable Outcome count(Outcome outcome, @Nullable Cause failure, double draw) {
     int was = becomeEnded();
     if (was == ENDED) {
       return null;
     } else if (was != STREAMING) {
-      gate.running.remove(this);
-      gate.load.end(this, outcome, failure);
+      release();
     }
-    Stalls stalls = gate.context.stalls;
-    if (outcome == Outcome.SUCCESS
-        && (began <= stalls.tickedAt || Math.abs(began - gate.succeededAt) > NEAR)) {
-      gate.succeededAt = Clock.read();
-    }
-    // A plain success is counted on the lane, if that is open. All other ends take the lock.
-    Lane.Open lane = gate.lane.open;
-    // If the node wants no success at once, the constant 1 avoids drawing a number.
-    double draw =
-        lane != null && lane.share() == 0 && outcome == Outcome.SUCCESS
-            ? 1
-            : ThreadLocalRandom.current().nextDouble();
-    // A call from before a pause of the process takes the lock too.
     if (outcome == Outcome.SUCCESS
         && was == RUNNING
-        && !probe
-        && clientError == 0
-        && lane != null
-        && lane.takes(origin, draw)
-        && began >= stalls.resumedAt
-        // The last tick of the client's timer often shows that the call was fast. That avoids
-        // reading the clock.
-        && (slow == 0 || duration(stalls.tickedAt + Stalls.LATE) < slow || !isSlow(stalls.now()))) {
-      gate.lane.succeed(lane);
+        && fitsLane()
+        && gate.succeedOnLane(origin, began, stated, draw)) {
       return outcome;
     }
-    long now = stalls.now();
-    // The duration of a broken stream says nothing about how long the dependency takes to answer.
+    long now = gate.context.stalls.now();
+    if (outcome == Outcome.SUCCESS) {
+      gate.succeededAt = now;
+    }
+    // The duration of a stream says nothing about how long the dependency takes to answer.
     boolean timed = gate.report.load() && was != STREAMING;
+    if (timed && outcome == Outcome.SUCCESS && clientError == 0) {
+      gate.load.onSuccess(duration(now));
+    } else if (timed && failure != null && failure.isTimeout()) {
+      gate.load.onTimeout(duration(now));
+    }
     Cause reported =
         failure == null ? null : failure.reported(timed ? Duration.ofNanos(duration(now)) : null);
     try {
@@ -342,5 +396,15 @@ public final class Ticket extends CallState implements Call {
         gate.refresh(); // Its siblings can be waiting.
       }
     }
+  }
+
+  /** Returns whether a success is an ordinary one, which can be counted without the lock. */
+  private boolean fitsLane() {
+    Stalls stalls = gate.context.stalls;
+    return !probe
+        && clientError == 0
+        && readerMicros == 0
+        // The timer's last tick usually shows that the call was fast, without reading the clock.
+        && (slow == 0 || duration(stalls.tickedAt + Stalls.LATE) < slow || !isSlow(stalls.now()));
   }
 }

@@ -8,7 +8,6 @@ import brama.client.internal.admission.items.Outcomes.Taken;
 import brama.client.internal.admission.rejection.Throttle;
 import brama.client.internal.base.Json;
 import java.util.List;
-import java.util.concurrent.atomic.LongAdder;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -29,13 +28,7 @@ final class Unanswered {
 
   private record Calls(long running, long cancelled) {}
 
-  // The calls that have begun, and those that have ended without counting. They need no lock.
-  final LongAdder admitted = new LongAdder();
-  final LongAdder forgotten = new LongAdder();
-
   Throttle throttle = new Throttle();
-
-  private long ended;
 
   /** The calls that were cancelled since the last answer. */
   private long cancelled;
@@ -51,8 +44,7 @@ final class Unanswered {
   private long lastAt;
 
   /** Follows successes or a failure. */
-  void onAnswers(long count) {
-    ended += count;
+  void onAnswer() {
     hasAnswer = true;
     if (cancelled > 0) {
       cancelled = 0;
@@ -61,7 +53,6 @@ final class Unanswered {
   }
 
   void onIgnored(CallState call, long now) {
-    ended++;
     if (call.abandoned && call.duration(now) >= Throttle.MIN_WAIT) {
       cancelled++;
       throttle.onCancel(call.began, call.duration(now));
@@ -71,14 +62,11 @@ final class Unanswered {
   }
 
   /** Adds the item that a regular report must have, if any. */
-  void addTo(List<Taken> items, long now) {
+  void addTo(List<Taken> items, long running, long now) {
     if (now < nextCheck) {
       return;
     }
-    long uncounted = forgotten.sum();
-    long begun = admitted.sum() - uncounted;
-    ended = Math.min(ended, begun);
-    var calls = new Calls(begun - ended, cancelled);
+    var calls = new Calls(running, cancelled);
     boolean isSilent = !hasAnswer && hadCalls;
     hadCalls = calls.running + calls.cancelled > 0;
     hasAnswer = false;
@@ -89,10 +77,7 @@ final class Unanswered {
     } else if (!calls.equals(reported)) {
       reported = calls;
       firstAt = now;
-    } else if (now - firstAt >= FORGET) {
-      ended = begun;
-      return;
-    } else if (calls.running == 0 || now - lastAt < REPEAT) {
+    } else if (calls.running == 0 || now - firstAt >= FORGET || now - lastAt < REPEAT) {
       return;
     }
     lastAt = now;

@@ -2,10 +2,8 @@ package brama.client.internal.api;
 
 import brama.client.Outcome;
 import brama.client.internal.admission.Ticket;
-import brama.client.internal.base.Threads;
-import brama.client.internal.outcome.Cause;
-import brama.client.internal.outcome.Classifier;
-import java.util.concurrent.locks.ReentrantLock;
+import brama.client.internal.base.Alarms;
+import brama.client.internal.base.Alarms.Alarm;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -13,57 +11,49 @@ import org.jspecify.annotations.Nullable;
  * once, because the work can ignore the interrupt. No interrupt reaches the thread after the work
  * has returned.
  */
-final class Deadline {
-  private final ReentrantLock lock = new ReentrantLock();
+final class Deadline implements Runnable {
   private final Ticket ticket;
-  private final Runnable cancel;
+  private final long timeout;
+  private final Alarm alarm;
   private @Nullable Thread thread = Thread.currentThread();
   private boolean hasInterrupted;
   private boolean ended;
   private @Nullable Outcome counted;
 
-  Deadline(Ticket ticket, Classifier classifier, Threads threads, long timeout) {
+  Deadline(Ticket ticket, Alarms alarms, long timeout) {
     this.ticket = ticket;
-    cancel = threads.after(timeout, () -> expire(classifier.timeout("timed out after ", timeout)));
+    this.timeout = timeout;
+    alarm = alarms.set(ticket.began + timeout, this);
   }
 
-  private void expire(Cause failure) {
-    lock.lock();
-    try {
-      counted = ended ? null : ticket.count(Outcome.FAILURE, failure);
-      if (thread != null && !thread.isInterrupted()) {
-        hasInterrupted = true;
-        thread.interrupt();
-      }
-    } finally {
-      lock.unlock();
+  /** The alarm runs this at the deadline. */
+  @Override
+  public synchronized void run() {
+    counted = ended ? null : ticket.countTimeout(timeout);
+    if (thread != null && !thread.isInterrupted()) {
+      hasInterrupted = true;
+      thread.interrupt();
     }
   }
 
   /** Notes that the work has returned. The thread of the work calls this. */
-  void leaveThread() {
-    lock.lock();
-    try {
-      if (thread != null && hasInterrupted) {
-        Thread.interrupted();
-      }
-      thread = null;
-    } finally {
-      lock.unlock();
+  synchronized void leaveThread() {
+    if (thread != null && hasInterrupted) {
+      Thread.interrupted();
     }
+    thread = null;
   }
 
   /** Notes the end of the call. Returns whether it has counted as a timeout before. */
   boolean end() {
-    cancel.run();
+    if (alarm.cancel()) {
+      return false;
+    }
     Outcome outcome;
-    lock.lock();
-    try {
+    synchronized (this) {
       leaveThread();
       ended = true;
       outcome = counted;
-    } finally {
-      lock.unlock();
     }
     ticket.tell(outcome);
     return outcome != null;

@@ -20,12 +20,15 @@ import brama.client.Status;
 import brama.client.Subscription;
 import brama.client.internal.admission.CallState;
 import brama.client.internal.admission.Caller;
+import brama.client.internal.admission.Cohort;
 import brama.client.internal.admission.Decide;
 import brama.client.internal.admission.Gate;
 import brama.client.internal.admission.Lane;
 import brama.client.internal.admission.Scope;
 import brama.client.internal.admission.Ticket;
 import brama.client.internal.admission.context.Handle;
+import brama.client.internal.admission.items.Sampler;
+import brama.client.internal.base.Alarms.Alarm;
 import brama.client.internal.base.Checks;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
@@ -55,6 +58,9 @@ public final class Guard implements Circuit {
   private final long timeout;
   private final long streamTimeout;
 
+  /** Whether a timeout, a hook or a rule for results needs a ticket for each call. */
+  private final boolean needsTickets;
+
   Guard(
       ClientRuntime runtime,
       Commands commands,
@@ -68,6 +74,11 @@ public final class Guard implements Circuit {
     this.handle = handle;
     this.timeout = timeout;
     this.streamTimeout = streamTimeout;
+    needsTickets =
+        timeout != NEVER
+            || runtime.settings.onCall != null
+            || runtime.settings.telemetry != null
+            || handle.classifier().judgesResults();
   }
 
   @Override
@@ -92,9 +103,44 @@ public final class Guard implements Circuit {
   @Override
   public <T extends @Nullable Object, E extends Throwable> T call(Work<T, E> work) throws E {
     requireNonNull(work);
-    var ticket = (Ticket) acquire();
+    long began = runtime.stalls.now();
+    Lane.Open lane = laneAt(began);
+    if (lane == null || needsTickets || lane.view().slow > 0 || outer() != null) {
+      return callWith(acquire(began), work);
+    } else if (gate.marksCall()) {
+      Ticket ticket = acquire(began);
+      ticket.marked = true;
+      return callWith(ticket, work);
+    }
+    // Nothing but this method can end the call, so it needs no ticket while all goes well.
+    Cohort slot = gate.load.takeSlot();
+    T result;
+    try {
+      result = work.call();
+    } catch (Throwable error) {
+      Ticket.late(gate, handle, lane.origin(), began, slot).endWith(error);
+      throw error;
+    }
+    if (Results.of(result) != Results.PLAIN) {
+      return end(Ticket.late(gate, handle, lane.origin(), began, slot), result, null);
+    }
+    double draw = Sampler.draw();
+    if (gate.succeedOnLane(lane.origin(), began, -1, draw)) {
+      gate.load.free(slot);
+    } else {
+      Ticket.late(gate, handle, lane.origin(), began, slot).countSuccess(draw);
+    }
+    return result;
+  }
+
+  private <T extends @Nullable Object, E extends Throwable> T callWith(
+      Ticket ticket, Work<T, E> work) throws E {
     Deadline deadline = deadlineOf(ticket);
-    T result = run(ticket, work, deadline);
+    return end(ticket, run(ticket, work, deadline), deadline);
+  }
+
+  /** Ends a blocking call by its result, now or later. Returns the result for the caller. */
+  private <T extends @Nullable Object> T end(Ticket ticket, T result, @Nullable Deadline deadline) {
     Results kind = Results.of(result);
     if (kind == Results.STAGE && result != null) {
       endLater(ticket, (CompletionStage<?>) result, deadline);
@@ -110,9 +156,7 @@ public final class Guard implements Circuit {
   }
 
   private @Nullable Deadline deadlineOf(Ticket ticket) {
-    return timeout == NEVER
-        ? null
-        : new Deadline(ticket, handle.classifier(), runtime.threads, timeout);
+    return timeout == NEVER ? null : new Deadline(ticket, runtime.gateContext.alarms, timeout);
   }
 
   /** Runs blocking work, and ends the call only if that throws. */
@@ -146,7 +190,7 @@ public final class Guard implements Circuit {
     if (streamTimeout < timeout) {
       return with(streamTimeout, streamTimeout).stream(open, items);
     }
-    var ticket = (Ticket) acquire();
+    Ticket ticket = acquire(runtime.stalls.now());
     Deadline deadline = deadlineOf(ticket);
     R source = run(ticket, open, deadline);
     if ((deadline == null || !deadline.end()) && Responses.statusOf(source) >= 400) {
@@ -173,8 +217,14 @@ public final class Guard implements Circuit {
       Work<? extends CompletionStage<T>, ?> work) {
     requireNonNull(work);
     var result = new CompletableFuture<T>();
-    var caller = newCaller(runtime.stalls.now(), timeout);
-    CompletableFuture<Admission> admitted = admitAsync(caller);
+    long now = runtime.stalls.now();
+    Ticket atOnce = takeLane(now);
+    if (atOnce != null) {
+      start(atOnce, work, result);
+      return result;
+    }
+    var caller = newCaller(now, timeout);
+    CompletableFuture<Admission> admitted = decideAsync(caller, now, new CompletableFuture<>());
     if (!admitted.isDone()) {
       whenDone(result, (value, error) -> admitted.cancel(false));
     }
@@ -192,8 +242,10 @@ public final class Guard implements Circuit {
 
   private <T extends @Nullable Object> void start(
       Ticket ticket, Work<? extends CompletionStage<T>, ?> work, CompletableFuture<T> result) {
-    Runnable stopTimer =
-        timeout == NEVER ? () -> {} : runtime.threads.after(timeout, () -> expire(ticket, result));
+    Alarm alarm =
+        timeout == NEVER
+            ? null
+            : runtime.gateContext.alarms.set(ticket.began + timeout, () -> expire(ticket, result));
     CompletionStage<T> stage;
     try {
       stage =
@@ -206,7 +258,7 @@ public final class Guard implements Circuit {
     whenDone(
         stage,
         (value, error) -> {
-          stopTimer.run();
+          cancel(alarm);
           if (error == null) {
             result.complete(endOrFollowBody(ticket, value, Results.of(value)));
           } else {
@@ -219,7 +271,7 @@ public final class Guard implements Circuit {
         result,
         (value, error) -> {
           if (error != null) {
-            stopTimer.run();
+            cancel(alarm);
             // Of the caller's errors, only a timeout is about the dependency.
             if (ticket.isRunning() && FailureKind.of(error) == FailureKind.TIMEOUT) {
               ticket.endWith(error);
@@ -232,9 +284,14 @@ public final class Guard implements Circuit {
         });
   }
 
+  private static void cancel(@Nullable Alarm alarm) {
+    if (alarm != null) {
+      alarm.cancel();
+    }
+  }
+
   private void expire(Ticket ticket, CompletableFuture<?> result) {
-    Outcome outcome =
-        ticket.count(Outcome.FAILURE, handle.classifier().timeout("timed out after ", timeout));
+    Outcome outcome = ticket.countTimeout(timeout);
     if (outcome != null) {
       runtime.threads.callers.execute(
           () -> {
@@ -246,7 +303,10 @@ public final class Guard implements Circuit {
 
   @Override
   public Call acquire() {
-    long now = runtime.stalls.now();
+    return acquire(runtime.stalls.now());
+  }
+
+  private Ticket acquire(long now) {
     Ticket ticket = takeLane(now);
     if (ticket != null) {
       return ticket;
@@ -313,17 +373,24 @@ public final class Guard implements Circuit {
   }
 
   /** The fast path: an open lane is the cached result of {@link Decide#decide}. */
-  private @Nullable Ticket takeLane(long now) {
+  private Lane.@Nullable Open laneAt(long now) {
     Lane.Open lane = gate.lane.open;
-    if (lane == null || now >= lane.until()) {
+    return lane != null && now < lane.until() ? lane : null;
+  }
+
+  /** Returns whether a call may begin that the client will see only as a {@link #pastCall}. */
+  public boolean admitsUnseen() {
+    return laneAt(runtime.stalls.now()) != null && !gate.report.load();
+  }
+
+  private @Nullable Ticket takeLane(long now) {
+    Lane.Open lane = laneAt(now);
+    if (lane == null) {
       return null;
     }
     var ticket = new Ticket(gate, handle, lane.origin(), now, lane.view().slow);
     ticket.span = currentSpan();
-    gate.load.begin(ticket, timeout, outer());
-    if (ticket.slow > 0) {
-      gate.running.add(ticket);
-    }
+    ticket.start(timeout, outer());
     return ticket;
   }
 
@@ -344,38 +411,31 @@ public final class Guard implements Circuit {
 
   @Override
   public CompletableFuture<Admission> admitAsync() {
-    return admitAsync(newCaller(runtime.stalls.now(), timeout));
+    long now = runtime.stalls.now();
+    Ticket ticket = takeLane(now);
+    return ticket != null
+        ? CompletableFuture.completedFuture(ticket)
+        : decideAsync(newCaller(now, timeout), now, new CompletableFuture<>());
   }
 
-  private CompletableFuture<Admission> admitAsync(Caller caller) {
-    Ticket ticket = takeLane(caller.askedAt);
-    if (ticket != null) {
-      return CompletableFuture.completedFuture(ticket);
-    }
-    var result = new CompletableFuture<Admission>();
-    decideAsync(caller, caller.askedAt, result);
-    return result;
-  }
-
-  private void decideAsync(Caller caller, long now, CompletableFuture<Admission> result) {
+  /** Asks until the call is admitted or rejected, and returns {@code result} at once. */
+  private CompletableFuture<Admission> decideAsync(
+      Caller caller, long now, CompletableFuture<Admission> result) {
     if (result.isDone()) {
-      return;
+      return result;
     }
     Admission answer = decide(caller, now);
     if (answer == null) {
-      var woken = new CompletableFuture<Boolean>();
-      Runnable cancel = runtime.threads.after(caller.until - now, () -> woken.complete(true));
-      whenDone(requireNonNull(caller.change), (changed, error) -> woken.complete(true));
-      whenDone(
-          woken,
-          (value, error) -> {
-            cancel.run();
-            runtime.threads.callers.execute(
-                () -> decideAsync(caller, runtime.stalls.now(), result));
-          });
+      Runnable again =
+          () -> {
+            var _ = decideAsync(caller, runtime.stalls.now(), result);
+          };
+      Stages.afterWait(
+          runtime.threads, requireNonNull(caller.change).copy(), caller.until - now, again);
     } else if (!result.complete(answer) && answer instanceof Call call) {
       call.forget();
     }
+    return result;
   }
 
   private @Nullable Admission decide(Caller caller, long now) {
@@ -388,15 +448,8 @@ public final class Guard implements Circuit {
 
   @Override
   public Call pastCall(Duration duration) {
-    long began = runtime.stalls.now() - Checks.nanos(duration);
-    var ticket = new Ticket(gate, handle, gate.originAt(began), began, gate.view.slow);
-    if (gate.report.load()) {
-      ticket.isStray = !Scope.isInsideCall(gate);
-      ticket.slotOwner = Scope.outerCall(gate);
-      Scope.onPastCall(gate);
-    }
+    var ticket = Ticket.past(gate, handle, runtime.stalls.now() - Checks.nanos(duration));
     ticket.span = currentSpan();
-    gate.load.resume(ticket);
     return ticket.took(duration);
   }
 
@@ -419,9 +472,7 @@ public final class Guard implements Circuit {
   private Lane.@Nullable Open currentLane() {
     Lane.Open lane = gate.lane.open;
     // The adapter asks several times for each call, and a lane without an end needs no clock.
-    return lane != null && (lane.until() == NEVER || runtime.stalls.now() < lane.until())
-        ? lane
-        : null;
+    return lane == null || lane.until() == NEVER ? lane : laneAt(runtime.stalls.now());
   }
 
   @Override

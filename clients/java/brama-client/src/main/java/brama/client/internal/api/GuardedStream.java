@@ -8,6 +8,7 @@ import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import brama.client.CallTimeoutException;
 import brama.client.Circuit.Work;
 import brama.client.internal.admission.Ticket;
+import brama.client.internal.base.Alarms.Alarm;
 import brama.client.internal.base.Clock;
 import brama.client.internal.session.ClientRuntime;
 import java.util.ArrayList;
@@ -46,7 +47,7 @@ final class GuardedStream {
   /** When the last read has returned, or {@code NEVER} while the reader waits. */
   private volatile long idleSince = Clock.read();
 
-  private volatile Runnable stopWatching;
+  private volatile Alarm watch;
   private @Nullable CallTimeoutException timedOut;
 
   GuardedStream(Ticket ticket, ClientRuntime runtime, long streamTimeout) {
@@ -55,7 +56,7 @@ final class GuardedStream {
     this.streamTimeout = streamTimeout;
     limit = streamTimeout;
     ticket.stopClock();
-    stopWatching = runtime.threads.after(SECOND, this::watch);
+    watch = runtime.gateContext.alarms.set(Clock.read() + SECOND, this::watch);
   }
 
   /** Ends the call of a reader that has dropped the stream without closing it. */
@@ -64,13 +65,13 @@ final class GuardedStream {
     if (Clock.read() - idleSince >= (blocksOthers ? SECOND : MAX_IDLE)) {
       runtime.threads.callers.execute(ticket::succeed);
     } else if (ticket.isRunning()) {
-      stopWatching = runtime.threads.after(SECOND, this::watch);
+      watch = runtime.gateContext.alarms.set(Clock.read() + SECOND, this::watch);
     }
   }
 
   /** Notes that the program closes the stream. If a read is still waiting, that cancels it. */
   void close() {
-    stopWatching.run();
+    watch.cancel();
     var _ = idleSince == NEVER ? ticket.cancel() : ticket.succeed();
   }
 
@@ -94,7 +95,7 @@ final class GuardedStream {
     } finally {
       idleSince = Clock.read();
       if (!ticket.isRunning()) {
-        stopWatching.run();
+        watch.cancel();
       }
     }
   }

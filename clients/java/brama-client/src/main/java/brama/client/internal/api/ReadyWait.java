@@ -20,6 +20,9 @@ final class ReadyWait {
 
   private final long deadline;
 
+  /** Ends the current sleep of a wait that does not block. */
+  private volatile CompletableFuture<Boolean> sleep = new CompletableFuture<>();
+
   ReadyWait(Gate gate, ClientRuntime runtime, Handle handle, long timeout) {
     this.gate = gate;
     this.runtime = runtime;
@@ -48,44 +51,33 @@ final class ReadyWait {
 
   /** Is {@link #await} without blocking. The wait ends with its future, whoever ends that. */
   CompletableFuture<Boolean> start() {
-    var round = new Rounds();
-    Stages.whenDone(round.result, (ready, error) -> round.woken.complete(true));
-    round.ask();
-    return round.result;
+    var result = new CompletableFuture<Boolean>();
+    Stages.whenDone(result, (_, _) -> sleep.complete(true));
+    ask(result);
+    return result;
   }
 
-  /** Each round asks once, and then sleeps until its timer, the gate or the result wakes it. */
-  private final class Rounds {
-    final CompletableFuture<Boolean> result = new CompletableFuture<>();
-    volatile CompletableFuture<Boolean> woken = new CompletableFuture<>();
-
-    void ask() {
-      var current = new CompletableFuture<Boolean>();
-      woken = current;
-      if (result.isDone()) {
-        return;
-      }
-      Runnable wake = () -> current.complete(true);
-      long now = runtime.stalls.now();
-      long pause = watch(wake, now);
-      if (pause == 0 || hasEnded(now)) {
-        unwatch(wake);
-        result.complete(pause == 0);
-        return;
-      }
-      Runnable cancel = runtime.threads.after(Math.min(pause, deadline - now), wake);
-      // The gate's lock can be held here, so another thread asks again.
-      Stages.whenDone(
-          current,
-          (value, error) -> {
-            cancel.run();
-            runtime.threads.callers.execute(
-                () -> {
-                  unwatch(wake);
-                  ask();
-                });
-          });
+  /** Asks once, and sleeps until the timer, the gate or the end of the result wakes it. */
+  private void ask(CompletableFuture<Boolean> result) {
+    var woken = new CompletableFuture<Boolean>();
+    sleep = woken;
+    if (result.isDone()) {
+      return;
     }
+    Runnable wake = () -> woken.complete(true);
+    long now = runtime.stalls.now();
+    long pause = watch(wake, now);
+    if (pause == 0 || hasEnded(now)) {
+      unwatch(wake);
+      result.complete(pause == 0);
+      return;
+    }
+    Runnable again =
+        () -> {
+          unwatch(wake);
+          ask(result);
+        };
+    Stages.afterWait(runtime.threads, woken, Math.min(pause, deadline - now), again);
   }
 
   private boolean hasEnded(long now) {

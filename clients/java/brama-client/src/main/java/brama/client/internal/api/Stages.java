@@ -1,5 +1,7 @@
 package brama.client.internal.api;
 
+import brama.client.internal.base.Threads;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.function.BiConsumer;
 import org.jspecify.annotations.Nullable;
@@ -16,6 +18,19 @@ final class Stages {
         (value, error) -> {
           action.accept(value, error);
           return true;
+        });
+  }
+
+  /** Runs {@code task} in the background as soon as {@code woken} completes or the delay passes. */
+  static void afterWait(
+      Threads threads, CompletableFuture<Boolean> woken, long delay, Runnable task) {
+    Runnable cancel = threads.after(delay, () -> woken.complete(true));
+    // The thread that ends the wait can hold a gate's lock, so it must not run the task itself.
+    whenDone(
+        woken,
+        (_, _) -> {
+          cancel.run();
+          threads.callers.execute(task);
         });
   }
 }

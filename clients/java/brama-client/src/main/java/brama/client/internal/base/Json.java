@@ -44,6 +44,11 @@ public record Json(Map<String, Object> map) {
     return this;
   }
 
+  /** Is {@link #put} for a count, of which a message leaves out 0. */
+  public Json count(String field, long count) {
+    return count == 0 ? this : put(field, count);
+  }
+
   public boolean has(String field) {
     return map.get(field) != null;
   }
@@ -106,8 +111,11 @@ public record Json(Map<String, Object> map) {
    */
   public static int weigh(Object value) {
     String text = write(value);
-    long containers = text.chars().filter(c -> c == '{' || c == '[').count();
-    return Math.max(text.length(), CONTAINER_WEIGHT * (int) containers);
+    int containers = 0;
+    for (int i = 0; i < text.length(); i++) {
+      containers += text.charAt(i) == '{' || text.charAt(i) == '[' ? 1 : 0;
+    }
+    return Math.max(text.length(), CONTAINER_WEIGHT * containers);
   }
 
   public static String write(Object value) {
@@ -139,15 +147,16 @@ public record Json(Map<String, Object> map) {
       }
       case String text -> {
         out.append('"');
+        int written = 0;
         for (int i = 0; i < text.length(); i++) {
           char c = text.charAt(i);
-          if (c < ' ') {
-            out.append("\\u").append(HexFormat.of().toHexDigits(c));
-          } else {
-            out.append(c == '"' || c == '\\' ? "\\" : "").append(c);
+          if (c < ' ' || c == '"' || c == '\\') {
+            out.append(text, written, i).append('\\');
+            out.append(c < ' ' ? "u" + HexFormat.of().toHexDigits(c) : c);
+            written = i + 1;
           }
         }
-        out.append('"');
+        out.append(text.substring(written)).append('"');
       }
       case null, default -> out.append(value);
     }
@@ -212,6 +221,12 @@ public record Json(Map<String, Object> map) {
     }
 
     private String string() {
+      int start = at;
+      int end = text.indexOf('"', start);
+      if (end >= 0 && text.indexOf('\\', start, end) < 0) {
+        at = end + 1;
+        return text.substring(start, end);
+      }
       var out = new StringBuilder();
       for (char c = next(); c != '"'; c = next()) {
         if (c != '\\') {

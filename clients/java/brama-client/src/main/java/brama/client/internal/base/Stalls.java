@@ -6,7 +6,6 @@ import static brama.client.internal.base.Clock.SECOND;
 
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.concurrent.locks.ReentrantLock;
 
 /**
  * Detects process pauses, such as a long garbage collection or a suspended VM, by a timer that
@@ -34,7 +33,6 @@ public final class Stalls {
   public volatile boolean enabled = true;
 
   private final List<Stall> stalls = new CopyOnWriteArrayList<>();
-  private final ReentrantLock lock = new ReentrantLock();
   private final Runnable onResume;
 
   public Stalls(Runnable onResume) {
@@ -50,25 +48,20 @@ public final class Stalls {
     return now - tickedAt < LATE ? now : tick();
   }
 
-  public long tick() {
-    lock.lock();
-    try {
-      long now = Clock.read();
-      if (enabled && now - tickedAt >= LATE) {
-        stalls.add(new Stall(tickedAt + TICK, now));
-        if (stalls.size() > KEPT_STALLS) {
-          stalls.remove(0);
-        }
-        if (now - tickedAt - TICK >= STANDSTILL) {
-          resumedAt = tickedAt + LATE;
-          onResume.run();
-        }
+  public synchronized long tick() {
+    long now = Clock.read();
+    if (enabled && now - tickedAt >= LATE) {
+      stalls.add(new Stall(tickedAt + TICK, now));
+      if (stalls.size() > KEPT_STALLS) {
+        stalls.remove(0);
       }
-      tickedAt = Clock.read();
-      return now;
-    } finally {
-      lock.unlock();
+      if (now - tickedAt - TICK >= STANDSTILL) {
+        resumedAt = tickedAt + LATE;
+        onResume.run();
+      }
     }
+    tickedAt = Clock.read();
+    return now;
   }
 
   public long stalledSince(long time) {

@@ -4,6 +4,7 @@ import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import brama.client.internal.base.Checks;
 import brama.client.internal.base.Throwables;
+import brama.client.internal.base.Types;
 import java.io.FileNotFoundException;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -59,13 +60,10 @@ final class Answer {
 
   /** Whether a type is about HTTP. The numeric code of a database error is no status. */
   private static final ClassValue<Boolean> IS_OF_HTTP =
-      new ClassValue<>() {
-        @Override
-        protected Boolean computeValue(Class<?> type) {
-          return type.getName().matches(".*(Http|HTTP|Api|Response|Status|BaseService)[^.]*")
-              || (type.getSuperclass() != null && get(type.getSuperclass()));
-        }
-      };
+      Types.named(".*(Http|HTTP|Api|Response|Status|BaseService)[^.]*");
+
+  private static final ClassValue<Boolean> IS_TREE =
+      Types.cache(type -> type.getName().matches(".*\\.(node\\.ObjectNode|gson\\.JsonObject)"));
 
   /** The error or the response, and the objects in it. The outer ones come first. */
   private final List<Object> holders = new ArrayList<>();
@@ -144,7 +142,7 @@ final class Answer {
     return (name.equals("reason") || name.equals("error"))
         && holder instanceof Throwable error
         && (Throwables.messageOf(error).equals(text)
-            || ErrorTypes.of(error).contains(WITH_FREE_REASON));
+            || ErrorTypes.of(error.getClass()).contains(WITH_FREE_REASON));
   }
 
   @Nullable Duration retryAfter() {
@@ -245,10 +243,9 @@ final class Answer {
 
   /** Returns a part of the holder, which can also be a tree of Jackson or Gson. */
   private @Nullable Object part(Object holder, String name) {
-    String type = holder.getClass().getName();
-    if (type.endsWith(".node.ObjectNode") || type.endsWith(".gson.JsonObject")) {
+    if (IS_TREE.get(holder.getClass())) {
       return Shapes.lookUp(holder, "get", name);
-    } else if (!Shapes.canHave(holder, name)) {
+    } else if (!Shapes.canHave(holder.getClass(), name)) {
       return null;
     }
     Map<String, @Nullable Object> read = parts.computeIfAbsent(holder, first -> new HashMap<>());

@@ -1,13 +1,15 @@
 package brama.client.internal.outcome;
 
 import brama.client.Failure;
+import brama.client.internal.base.Clock;
 import java.time.Duration;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /**
  * Describes one failure for counting and reporting, without keeping the exception alive. Few texts
- * are ever sent or logged, so secrets are removed only then, and a failing call does not pay for
- * it.
+ * are ever sent or logged, so they are built and cleaned only then, and a failing call does not pay
+ * for them.
  *
  * @param type the type of the error, which goes before the text; or empty
  * @param text can have secrets, so only {@link #reason} leaves the process
@@ -19,14 +21,19 @@ import org.jspecify.annotations.Nullable;
  */
 public record Cause(
     String type,
-    String text,
-    @Nullable String parts,
+    Supplier<String> text,
+    @Nullable Supplier<String> parts,
     String errorClass,
     @Nullable Duration retryAfter,
     boolean isTimeout,
     @Nullable Facts facts) {
   public Cause(String type, String text, String errorClass, @Nullable Duration retryAfter) {
-    this(type, text, null, errorClass, retryAfter, errorClass.equals(Failure.TIMEOUT), null);
+    this(type, () -> text, null, errorClass, retryAfter, errorClass.equals(Failure.TIMEOUT), null);
+  }
+
+  /** Returns the failure of a call that has passed a time limit of the client itself. */
+  public static Cause timeout(String text, long limit) {
+    return new Cause("", text + limit / Clock.MILLI + " ms", Failure.TIMEOUT, null);
   }
 
   Cause with(@Nullable Facts found) {
@@ -54,18 +61,18 @@ public record Cause(
     }
     return facts == null
         ? adaptive && ClientErrors.isClientErrorClass(errorClass)
-        : facts.chains().stream().allMatch(ClientErrors::isClientError);
+        : facts.isClientError();
   }
 
   /** Returns what the fleet may read. */
   public String reason() {
     // Parts have no secrets, and cleaning would take "ExpiredToken: " for the label of one.
-    return parts == null ? cleanText() : withType(parts);
+    return parts == null ? cleanText() : withType(parts.get());
   }
 
   /** Returns the type and the text without known secrets, for the log of this process. */
   public String cleanText() {
-    return Reason.clean(withType(Databases.withoutRedisArguments(Reason.firstLine(text))));
+    return Reason.clean(withType(Databases.withoutRedisArguments(Reason.firstLine(text.get()))));
   }
 
   private String withType(String rest) {

@@ -14,7 +14,7 @@ import org.jspecify.annotations.Nullable;
  */
 final class ChainLink {
   private static final int MAX_CODES = 4;
-  private static final int MAX_TYPES = 16;
+  static final int MAX_TYPES = 16;
 
   private final Throwable error;
   private final @Nullable ChainLink outer;
@@ -28,7 +28,7 @@ final class ChainLink {
   ChainLink(Throwable error, @Nullable ChainLink outer) {
     this.error = error;
     this.outer = outer;
-    Answer answer = Shapes.isBare(error) ? null : new Answer(error);
+    Answer answer = Shapes.isBare(error.getClass()) ? null : new Answer(error);
     status = answer == null ? 0 : answer.status();
     sqlstate = answer == null ? "" : Databases.sqlstateOf(answer);
     isFatal = !sqlstate.isEmpty() && Databases.isFatal(error);
@@ -104,7 +104,7 @@ final class ChainLink {
   private List<String> types() {
     var all = new ArrayList<String>();
     for (ChainLink link = this; link != null; link = link.outer) {
-      addNew(all, ErrorTypes.of(link.error), MAX_TYPES);
+      addNew(all, ErrorTypes.of(link.error.getClass()), MAX_TYPES);
     }
     return all;
   }

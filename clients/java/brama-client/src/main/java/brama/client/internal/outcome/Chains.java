@@ -2,6 +2,7 @@ package brama.client.internal.outcome;
 
 import brama.client.internal.base.Checks;
 import brama.client.internal.base.Throwables;
+import brama.client.internal.base.Types;
 import brama.client.internal.outcome.Facts.Chain;
 import java.time.Duration;
 import java.util.ArrayList;
@@ -15,6 +16,16 @@ import org.jspecify.annotations.Nullable;
 public final class Chains {
   private static final int MAX_MEMBERS = 8;
   private static final int MAX_ERRORS = 512;
+
+  /** The types that have no getter to ask, no members, and no message with a special meaning. */
+  private static final ClassValue<Boolean> IS_PLAIN =
+      Types.cache(
+          type ->
+              Shapes.isBare(type)
+                  && !HttpErrors.concerns(type)
+                  && !Databases.IS_OF_REDIS.get(type)
+                  && !ClientErrors.CAN_BE_OF.get(type)
+                  && ErrorTypes.of(type).size() <= ChainLink.MAX_TYPES);
 
   private final List<Chain> chains = new ArrayList<>();
 
@@ -34,6 +45,21 @@ public final class Chains {
     } catch (Throwable broken) {
       return Facts.NONE;
     }
+  }
+
+  /** Returns the facts of a plain error without a cause, which needs no search, and else null. */
+  static @Nullable Facts inPlainError(Throwable error) {
+    try {
+      if (!IS_PLAIN.get(error.getClass()) || error.getCause() != null) {
+        return null;
+      }
+    } catch (Throwable broken) {
+      return null;
+    }
+    List<String> types = ErrorTypes.of(error.getClass());
+    boolean timeout = FailureKind.isTimeout(error);
+    boolean network = !timeout && FailureKind.isOfNetwork(error);
+    return new Facts(new Chain(0, List.of(), "", false, types, 0, timeout, network, null));
   }
 
   /**

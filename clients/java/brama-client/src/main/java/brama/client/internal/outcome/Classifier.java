@@ -1,6 +1,5 @@
 package brama.client.internal.outcome;
 
-import static brama.client.internal.base.Clock.MILLI;
 import static brama.client.internal.base.Clock.NEVER;
 import static java.util.Objects.requireNonNull;
 import static java.util.Objects.requireNonNullElse;
@@ -15,6 +14,7 @@ import java.time.Duration;
 import java.util.Objects;
 import java.util.function.Function;
 import java.util.function.Predicate;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -32,33 +32,27 @@ public final class Classifier {
   private final Unseen unseen;
   private final boolean typeOnlyReasons;
   private final long dropLimit;
-  private final @Nullable Predicate<Throwable> ignore;
-  private final @Nullable Predicate<Throwable> accept;
-  private final @Nullable Function<Object, @Nullable Failure> judgeResult;
-  private final @Nullable Function<Throwable, @Nullable String> reason;
-  private final @Nullable Function<Throwable, @Nullable String> classify;
+  private final Rules own;
+
+  /** The circuit's rules for failures, with those of its client as their defaults. */
+  private final FailureRules failures;
 
   public Classifier(Rules rules, Settings settings, Log log, Unseen unseen) {
-    FailureRules failures = rules.failures().over(settings.failureRules);
-    Duration limit = failures.dropLimit();
     this.log = log;
     this.unseen = unseen;
+    own = rules;
+    failures = rules.failures().over(settings.failureRules);
     typeOnlyReasons = settings.typeOnlyReasons;
-    dropLimit = limit == null ? NEVER : Checks.nanos(limit);
-    ignore = rules.ignore();
-    accept = rules.accept();
-    judgeResult = rules.judgeResult();
-    reason = failures.reason();
-    classify = failures.classify();
+    dropLimit = failures.dropLimit() == null ? NEVER : Checks.nanos(failures.dropLimit());
   }
 
   public boolean judgesResults() {
-    return judgeResult != null;
+    return own.judgeResult != null;
   }
 
   /** Returns the failure that the program takes a result for, or null for a success. */
   public @Nullable Cause failureOf(Object result) {
-    Failure failure = log.guard("judgeResult", () -> requireNonNull(judgeResult).apply(result));
+    Failure failure = log.guard("judgeResult", () -> requireNonNull(own.judgeResult).apply(result));
     return failure == null ? null : describe(failure, result);
   }
 
@@ -79,12 +73,12 @@ public final class Classifier {
 
   /** Returns whether the program says that the error is not about the dependency. */
   public boolean ignores(Throwable error) {
-    return holds("ignore", ignore, error);
+    return holds("ignore", own.ignore, error);
   }
 
   /** Returns whether the program counts the error as a success. */
   public boolean accepts(Throwable error) {
-    return holds("accept", accept, error);
+    return holds("accept", own.accept, error);
   }
 
   public boolean hasDropLimit() {
@@ -93,18 +87,17 @@ public final class Classifier {
 
   /** Returns the failure that a cancellation after this time is, if any. */
   public @Nullable Cause dropped(long duration) {
-    return duration < dropLimit ? null : timeout("cancelled after the drop limit of ", dropLimit);
-  }
-
-  public Cause timeout(String text, long limit) {
-    return describe(new Failure(text + limit / MILLI + " ms", Failure.TIMEOUT, null));
+    return duration < dropLimit
+        ? null
+        : Cause.timeout("cancelled after the drop limit of ", dropLimit);
   }
 
   /** A rule for the error's type comes first, unless its status or {@code timeout} is ignored. */
   public Cause describe(Throwable error, FailureKind kind, ClassRules rules) {
     String type = FailureKind.typeOf(error);
-    int status = HttpErrors.statusOf(error);
-    String chosen = choose("classify", classify, error);
+    Facts plain = Chains.inPlainError(error);
+    int status = plain != null ? 0 : HttpErrors.statusOf(error);
+    String chosen = choose("classify", failures.classify(), error);
     String errorClass = kind == FailureKind.TIMEOUT ? Failure.TIMEOUT : FailureKind.classOf(error);
     if (status != 0 && rules.hasStatedRule(String.valueOf(status))) {
       errorClass = String.valueOf(status);
@@ -116,36 +109,35 @@ public final class Classifier {
     }
     boolean isTimeout =
         chosen == null ? kind == FailureKind.TIMEOUT : chosen.equals(Failure.TIMEOUT);
-    String stated = choose("reason", reason, error);
-    Facts facts = chosen != null ? null : Chains.inError(error);
-    if (stated != null) {
-      return new Cause("", stated, null, errorClass, null, isTimeout, facts);
-    }
+    String stated = choose("reason", failures.reason(), error);
     // The report of a chosen class has no facts, but its reason can need them.
-    Facts found = facts;
-    String parts = null;
-    if (typeOnlyReasons) {
-      found = facts != null ? facts : Chains.inError(error);
-      parts = ReasonParts.of(error, found);
+    boolean needsFacts =
+        chosen == null
+            || (stated == null
+                && (typeOnlyReasons || (status == 0 && ClientErrors.canBeIn(error))));
+    Facts found = plain != null ? plain : needsFacts ? Chains.inError(error) : Facts.NONE;
+    Facts facts = chosen == null ? found : null;
+    if (stated != null) {
+      return new Cause("", () -> stated, null, errorClass, null, isTimeout, facts);
     }
-    String text = Reason.firstLine(textOf(error, status, found));
+    String message = Reason.bounded(Throwables.messageOf(error));
+    var text =
+        plain != null ? (Supplier<String>) () -> message : textOf(error, message, status, found);
+    var parts = typeOnlyReasons ? ReasonParts.of(error, found, plain != null) : null;
     return new Cause(type, text, parts, errorClass, null, isTimeout, facts);
   }
 
-  /**
-   * Libraries put the body of a response or a refused value into the message, and wrappers repeat
-   * that. {@code facts} is null if nothing has needed them yet.
-   */
-  private static String textOf(Throwable error, int status, @Nullable Facts facts) {
-    String message = HttpErrors.isFromParser(error) ? "" : Throwables.messageOf(error);
-    if (status != 0) {
-      boolean hides = message.isEmpty() || HttpErrors.canQuoteBody(error, message);
-      return hides ? "HTTP status " + status : message;
-    } else if (!ClientErrors.canBeIn(error)) {
-      return message;
+  /** Libraries put a response's body or a refused value into a message, and wrappers repeat it. */
+  private static Supplier<String> textOf(Throwable error, String own, int status, Facts facts) {
+    String message = HttpErrors.isFromParser(error) ? "" : own;
+    if (status != 0 && (message.isEmpty() || HttpErrors.canQuoteBody(error, message))) {
+      return () -> "HTTP status " + status;
+    } else if (status != 0 || !ClientErrors.canBeIn(error)) {
+      return () -> message;
     }
-    String text = ClientErrors.textOf(error, facts != null ? facts : Chains.inError(error));
-    return text != null ? text : Databases.withoutDocuments(Reason.firstLine(message));
+    boolean isBulk =
+        Throwables.find(error, each -> Databases.isBulkFailure(each.getClass())) != null;
+    return () -> ClientErrors.textOf(message, isBulk, facts);
   }
 
   public Cause describe(Failure failure) {

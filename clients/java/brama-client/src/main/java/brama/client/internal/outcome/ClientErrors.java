@@ -11,13 +11,13 @@ import static brama.client.internal.outcome.ClientErrorTables.SQL_SERVER;
 import static java.util.stream.Collectors.joining;
 
 import brama.client.internal.base.Throwables;
+import brama.client.internal.base.Types;
 import brama.client.internal.outcome.Facts.Chain;
 import java.util.Collections;
 import java.util.List;
 import java.util.Locale;
 import java.util.Set;
 import java.util.regex.Pattern;
-import org.jspecify.annotations.Nullable;
 
 /**
  * Recognizes client errors, such as a 404 or a duplicate key, without asking the cluster. Holds and
@@ -65,6 +65,10 @@ final class ClientErrors {
 
   private static final Pattern CLIENT_ERROR = Pattern.compile("(?!40[13])4[0-9][0-9]");
 
+  /** Whether an error of a type can be a client error of a database, or a group with one. */
+  static final ClassValue<Boolean> CAN_BE_OF =
+      Types.cache(type -> isOfDatabase(type) || Groups.isGroup(type));
+
   private ClientErrors() {}
 
   /** Judges facts for holds and the offline breaker: "Offline" in protocol.md. */
@@ -93,14 +97,13 @@ final class ClientErrors {
 
   /** Returns whether the error or a cause can be that of a database, by their types alone. */
   static boolean canBeIn(Throwable error) {
-    return Throwables.find(error, each -> isOfDatabase(each) || Groups.isGroup(each)) != null;
+    return Throwables.find(error, each -> CAN_BE_OF.get(each.getClass())) != null;
   }
 
-  /** Returns the text that replaces the message of the error, or null if the message stays. */
-  static @Nullable String textOf(Throwable error, Facts facts) {
-    if (facts.chains().stream().noneMatch(ClientErrors::quotes)
-        && Throwables.find(error, Databases::isBulkFailure) == null) {
-      return null;
+  /** Returns the text of an error of a database: its message, unless that can quote a value. */
+  static String textOf(String message, boolean isBulkFailure, Facts facts) {
+    if (!isBulkFailure && facts.chains().stream().noneMatch(ClientErrors::quotes)) {
+      return Databases.withoutDocuments(Reason.firstLine(message));
     }
     // The message of a group repeats those of all members, so it goes even if some are failures.
     return facts.chains().stream()
@@ -110,7 +113,7 @@ final class ClientErrors {
         .collect(joining(", "));
   }
 
-  private static boolean isOfDatabase(Throwable error) {
+  private static boolean isOfDatabase(Class<?> error) {
     List<String> types = ErrorTypes.of(error);
     return Databases.canHaveSqlstate(error)
         || Databases.isBulkFailure(error)
@@ -119,7 +122,9 @@ final class ClientErrors {
   }
 
   private static boolean quotes(Chain chain) {
-    if (chain.fatal() || failsToConnect(chain)) {
+    if (chain.fatal()
+        || (chain.types().isEmpty() && chain.sqlstate().isEmpty())
+        || failsToConnect(chain)) {
       return false;
     } else if (hasListedNumber(chain)) {
       return true;

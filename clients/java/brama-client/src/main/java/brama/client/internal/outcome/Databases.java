@@ -1,11 +1,10 @@
 package brama.client.internal.outcome;
 
 import brama.client.internal.base.Throwables;
-import java.lang.reflect.Field;
+import brama.client.internal.base.Types;
 import java.util.Collection;
 import java.util.List;
 import java.util.Map;
-import java.util.Optional;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import java.util.stream.Stream;
@@ -16,8 +15,6 @@ final class Databases {
   /** A SQLSTATE. jOOQ says 00000, the state of a success, if an error has none. */
   private static final Pattern SQLSTATE = Pattern.compile("(?!00000)[0-9A-Z]{5}");
 
-  private static final Pattern REDIS_DRIVER =
-      Pattern.compile("(redis\\.clients|io\\.(lettuce|valkey|vertx\\.redis)|org\\.redisson)\\.");
   private static final Pattern REDIS_CODE = Pattern.compile("[A-Z]{3,32}(?= |$)");
 
   /** The server quotes the arguments of an unknown command, and Redisson those of any. */
@@ -31,37 +28,30 @@ final class Databases {
   private static final String BULK_FAILURE =
       "org.springframework.data.elasticsearch.BulkFailureException";
 
-  private static final ClassValue<Boolean> IS_OF_REDIS =
-      new ClassValue<>() {
-        @Override
-        protected Boolean computeValue(Class<?> type) {
-          return REDIS_DRIVER.matcher(type.getName()).lookingAt();
-        }
-      };
-
-  /** The fields of pgjdbc that lead to the parts of the server's message. */
-  private static final ClassValue<Optional<Field>> SERVER_ERROR = fieldNamed("servererror");
-
-  private static final ClassValue<Optional<Field>> MESSAGE_PARTS = fieldNamed("mesgparts");
+  private static final Pattern REDIS_DRIVER =
+      Pattern.compile("(redis\\.clients|io\\.(lettuce|valkey|vertx\\.redis)|org\\.redisson)\\.");
+  static final ClassValue<Boolean> IS_OF_REDIS =
+      Types.cache(type -> REDIS_DRIVER.matcher(type.getName()).lookingAt());
 
   private Databases() {}
 
   /** Returns whether the type of the error has a part that can be a SQLSTATE. */
-  static boolean canHaveSqlstate(Throwable error) {
+  static boolean canHaveSqlstate(Class<?> error) {
     return Shapes.canHave(error, "sqlstate")
         || Shapes.canHave(error, "severity")
         || isOfPostgrest(error);
   }
 
   /** The error of PostgREST has these parts, even if they are null. */
-  static boolean isOfPostgrest(Object error) {
+  private static boolean isOfPostgrest(Class<?> error) {
     return Shapes.canHave(error, "details") && Shapes.canHave(error, "hint");
   }
 
   /** Returns the SQLSTATE, or "". */
   static String sqlstateOf(Answer error) {
     Object state = error.own("sqlstate");
-    if (state == null && (error.own("severity") != null || isOfPostgrest(error.root()))) {
+    if (state == null
+        && (error.own("severity") != null || isOfPostgrest(error.root().getClass()))) {
       state = error.own("code");
     }
     return state instanceof String text && SQLSTATE.matcher(text).matches() ? text : "";
@@ -71,7 +61,8 @@ final class Databases {
   static boolean isFatal(Throwable error) {
     Object severity = Shapes.part(error, "severity");
     Object details = Shapes.part(error, "errordetails");
-    if (stored(MESSAGE_PARTS, stored(SERVER_ERROR, error)) instanceof Map<?, ?> parts) {
+    if (Shapes.stored(Shapes.stored(error, "servererror"), "mesgparts")
+        instanceof Map<?, ?> parts) {
       // The server translates the part S, which is all that pgjdbc's getter returns.
       severity = parts.containsKey('V') ? parts.get('V') : parts.get('S');
     } else if (details != null) {
@@ -82,13 +73,13 @@ final class Databases {
   }
 
   /** Returns whether Spring Data reports failed items of Elasticsearch or OpenSearch. */
-  static boolean isBulkFailure(Throwable error) {
+  static boolean isBulkFailure(Class<?> error) {
     return ErrorTypes.of(error).contains(BULK_FAILURE);
   }
 
   /** Returns the different statuses of such items. An item without one has 0. */
   static List<Integer> statusesOfItems(Throwable error) {
-    if (!isBulkFailure(error)) {
+    if (!isBulkFailure(error.getClass())) {
       return List.of();
     }
     return entriesOf(Shapes.part(error, "faileddocuments"))
@@ -139,25 +130,6 @@ final class Databases {
   /** Removes the server's response that MongoDB appends, and the values in a batch of pgjdbc. */
   static String withoutDocuments(String message) {
     return DOCUMENTS.matcher(message).replaceFirst("$1$2");
-  }
-
-  private static ClassValue<Optional<Field>> fieldNamed(String name) {
-    return new ClassValue<>() {
-      @Override
-      protected Optional<Field> computeValue(Class<?> type) {
-        return Optional.ofNullable(Shapes.storageOf(type, name));
-      }
-    };
-  }
-
-  private static @Nullable Object stored(
-      ClassValue<Optional<Field>> fields, @Nullable Object owner) {
-    try {
-      Field field = owner == null ? null : fields.get(owner.getClass()).orElse(null);
-      return field == null ? null : field.get(owner);
-    } catch (IllegalAccessException unreadable) {
-      return null;
-    }
   }
 
   private static int numberOf(@Nullable Object value) {

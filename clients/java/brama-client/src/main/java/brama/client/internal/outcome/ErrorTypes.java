@@ -1,6 +1,6 @@
 package brama.client.internal.outcome;
 
-import java.util.ArrayList;
+import brama.client.internal.base.Types;
 import java.util.List;
 import java.util.regex.Pattern;
 
@@ -14,21 +14,17 @@ final class ErrorTypes {
       Pattern.compile("(?!java\\.(?!sql\\.)|javax\\.net\\.|jdk\\.|sun\\.)[\\w.$]{1,128}");
 
   private static final ClassValue<List<String>> TYPES =
-      new ClassValue<>() {
-        @Override
-        protected List<String> computeValue(Class<?> type) {
-          var names = new ArrayList<String>();
-          for (Class<?> each = type; each != null; each = each.getSuperclass()) {
-            names.add(each.getName());
-          }
-          return names.stream().filter(REPORTED_TYPE.asMatchPredicate()).toList();
-        }
-      };
+      Types.cache(
+          type ->
+              Types.withSuperclasses(type)
+                  .map(Class::getName)
+                  .filter(REPORTED_TYPE.asMatchPredicate())
+                  .toList());
 
   private ErrorTypes() {}
 
   /** Returns the names of the error's type and of its bases, without the general ones. */
-  static List<String> of(Throwable error) {
-    return TYPES.get(error.getClass());
+  static List<String> of(Class<?> error) {
+    return TYPES.get(error);
   }
 }

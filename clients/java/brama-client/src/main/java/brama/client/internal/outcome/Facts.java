@@ -6,7 +6,6 @@ import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
 import java.time.Duration;
 import java.util.List;
-import java.util.stream.IntStream;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -105,6 +104,12 @@ public record Facts(List<Chain> chains, @Nullable Duration duration) {
     return first.saysMoreThan("") ? new Facts(chains, took) : null;
   }
 
+  boolean isClientError() {
+    return chains.size() == 1
+        ? ClientErrors.isClientError(chains.get(0))
+        : chains.stream().allMatch(ClientErrors::isClientError);
+  }
+
   boolean isDenial() {
     return chains.stream().anyMatch(chain -> chain.status == 401 || chain.status == 403);
   }
@@ -122,9 +127,11 @@ public record Facts(List<Chain> chains, @Nullable Duration duration) {
 
   /** Returns whether both differ at most in the lengths of their times. */
   public boolean isLike(Facts other) {
-    return chains.size() == other.chains.size()
-        && IntStream.range(0, chains.size())
-            .allMatch(i -> chains.get(i).isLike(other.chains.get(i)));
+    boolean isLike = chains.size() == other.chains.size();
+    for (int i = 0; isLike && i < chains.size(); i++) {
+      isLike = chains.get(i).isLike(other.chains.get(i));
+    }
+    return isLike;
   }
 
   public Json encode() {

@@ -3,12 +3,14 @@ package brama.client.internal.outcome;
 import static java.util.Objects.requireNonNullElse;
 
 import brama.client.internal.base.Throwables;
+import brama.client.internal.base.Types;
 import java.io.IOException;
 import java.io.InterruptedIOException;
 import java.net.MalformedURLException;
 import java.net.SocketException;
 import java.net.URISyntaxException;
 import java.util.List;
+import java.util.Set;
 import java.util.regex.Pattern;
 
 /**
@@ -33,8 +35,8 @@ public enum FailureKind {
               + "|PoolAcquirePendingLimitException|RejectedExecutionException"
               + "|VirtualMachineError)|(.*\\.)?brama\\.client\\.RejectedException");
 
-  private static final Pattern OF_THE_NETWORK =
-      Pattern.compile(
+  private static final ClassValue<Boolean> IS_OF_NETWORK =
+      Types.named(
           ".*[.$](Socket|UnknownHost|UnresolvedAddress|SSL|EOF|ClosedChannel|NativeIo"
               + "|NoHttpResponse|PrematureClose|ConnectionClosed|StreamReset"
               + "|JedisConnection|RedisConnection|MongoSocket)Exception");
@@ -42,40 +44,20 @@ public enum FailureKind {
       Pattern.compile("java\\..*\\.(Interrupted(IO)?|Cancellation|ClosedByInterrupt)Exception");
   private static final List<FailureKind> ALL = List.of(values());
 
-  // A value of a type of this library would keep its class loader alive after a redeployment.
-  private static final ClassValue<Integer> BY_TYPE =
-      new ClassValue<>() {
-        @Override
-        protected Integer computeValue(Class<?> type) {
-          String name = type.getName();
-          FailureKind kind = DEPENDENCY;
-          if (OF_THE_CALLER.matcher(name).matches()) {
-            kind = CALLER;
-          } else if (NAMES.get(type).matches("[^$]*Timed?[oO]ut[^$]*")) {
-            kind = TIMEOUT;
-          } else if (CANCELLATIONS.matcher(name).matches()) {
-            kind = CANCELLED;
-          }
-          Class<?> parent = type.getSuperclass();
-          return kind != DEPENDENCY || parent == null ? ALL.indexOf(kind) : get(parent);
-        }
-      };
+  private static final ClassValue<Integer> BY_TYPE = Types.cache(type -> ALL.indexOf(ofType(type)));
   private static final ClassValue<String> NAMES =
-      new ClassValue<>() {
-        @Override
-        protected String computeValue(Class<?> type) {
-          return Reason.className(type.getName().replaceFirst(".*\\.", ""));
-        }
-      };
+      Types.cache(type -> Reason.className(type.getName().replaceFirst(".*\\.", "")));
 
-  private static final ClassValue<Boolean> IS_OF_NETWORK =
-      new ClassValue<>() {
-        @Override
-        protected Boolean computeValue(Class<?> type) {
-          return OF_THE_NETWORK.matcher(type.getName()).matches()
-              || (type.getSuperclass() != null && get(type.getSuperclass()));
-        }
-      };
+  private static FailureKind ofType(Class<?> type) {
+    if (OF_THE_CALLER.matcher(type.getName()).matches()) {
+      return CALLER;
+    } else if (NAMES.get(type).matches("[^$]*Timed?[oO]ut[^$]*")) {
+      return TIMEOUT;
+    } else if (CANCELLATIONS.matcher(type.getName()).matches()) {
+      return CANCELLED;
+    }
+    return type.getSuperclass() == null ? DEPENDENCY : ofType(type.getSuperclass());
+  }
 
   public static FailureKind of(Throwable error) {
     return of(error, false);
@@ -126,7 +108,7 @@ public enum FailureKind {
 
   private static boolean isTimeoutOfOkHttp(Throwable error) {
     return error instanceof InterruptedIOException
-        && Throwables.messageOf(error).matches("timeout|deadline reached");
+        && Set.of("timeout", "deadline reached").contains(Throwables.messageOf(error));
   }
 
   static String typeOf(Throwable error) {

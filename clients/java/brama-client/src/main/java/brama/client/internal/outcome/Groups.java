@@ -15,7 +15,7 @@ final class Groups {
 
   /** Returns an empty list if the error is no group. */
   static List<Throwable> membersOf(Throwable error) {
-    if (!isGroup(error)) {
+    if (!isGroup(error.getClass())) {
       return List.of();
     }
     for (String name : List.of("exceptions", "causes")) {
@@ -28,14 +28,14 @@ final class Groups {
 
   /** Returns whether a member is a cancellation or a rejection. A nested group is neither. */
   static boolean isLeftOut(Throwable member) {
-    return Throwables.find(member, Groups::isGroup) == null
+    return Throwables.find(member, each -> isGroup(each.getClass())) == null
         && (FailureKind.of(member) == FailureKind.CANCELLED
             || Throwables.find(member, Groups::isRejection) != null);
   }
 
   /** Reactor, RxJava and Mutiny all call their groups {@code CompositeException}. */
-  static boolean isGroup(Throwable error) {
-    return error.getClass().getName().endsWith("CompositeException");
+  static boolean isGroup(Class<?> error) {
+    return error.getName().endsWith("CompositeException");
   }
 
   /** The adapter rejects with the exception of Resilience4j. */

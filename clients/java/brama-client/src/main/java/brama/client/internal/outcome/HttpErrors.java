@@ -1,6 +1,7 @@
 package brama.client.internal.outcome;
 
 import brama.client.internal.base.Throwables;
+import brama.client.internal.base.Types;
 import java.lang.reflect.Method;
 import java.util.List;
 import java.util.regex.Pattern;
@@ -12,33 +13,36 @@ import org.jspecify.annotations.Nullable;
  * classes, so this search must not change. Support for a new library belongs in {@link Answer}.
  */
 final class HttpErrors {
-  private static final ClassValue<List<Method>> GETTERS =
-      new ClassValue<>() {
-        @Override
-        protected List<Method> computeValue(Class<?> type) {
-          // The errors of databases have a code too.
-          boolean isHttp = type.getSimpleName().matches(".*(Http|Api|Response|Status).*");
-          String names =
-              "(getS|s)tatus(Code)?|(getR|r)esponse" + (isHttp ? "|(getC|c)ode|value" : "");
-          return Stream.of(type.getMethods())
-              .filter(getter -> getter.getParameterCount() == 0 && getter.getName().matches(names))
-              .filter(Method::trySetAccessible)
-              .toList();
-        }
-      };
+  private static final ClassValue<List<Method>> GETTERS = Types.cache(HttpErrors::findGetters);
 
+  private static final String PARTS =
+      "(?i).*(response|body|content|header|requestid|errordetails).*";
   private static final ClassValue<Boolean> HAS_RESPONSE =
-      new ClassValue<>() {
-        @Override
-        protected Boolean computeValue(Class<?> type) {
-          String parts = "(?i).*(response|body|content|header|requestid|errordetails).*";
-          return Stream.of(type.getMethods()).anyMatch(getter -> getter.getName().matches(parts));
-        }
-      };
+      Types.cache(
+          type -> Stream.of(type.getMethods()).anyMatch(each -> each.getName().matches(PARTS)));
 
   private static final Pattern SENTENCE = Pattern.compile("[^{<]{1,1024}");
 
   private HttpErrors() {}
+
+  private static List<Method> findGetters(Class<?> type) {
+    // The errors of databases have a code too.
+    boolean isHttp = type.getSimpleName().matches(".*(Http|Api|Response|Status).*");
+    String names = "(getS|s)tatus(Code)?|(getR|r)esponse" + (isHttp ? "|(getC|c)ode|value" : "");
+    return Stream.of(type.getMethods())
+        .filter(getter -> getter.getParameterCount() == 0 && getter.getName().matches(names))
+        .filter(Method::trySetAccessible)
+        .toList();
+  }
+
+  /** Returns whether an error of this type can have a status, or is that of a parser. */
+  static boolean concerns(Class<?> type) {
+    return !GETTERS.get(type).isEmpty() || isOfParser(type);
+  }
+
+  private static boolean isOfParser(Class<?> type) {
+    return type.getName().contains(".jackson.");
+  }
 
   /** Returns the first status among the error and its causes, or 0. */
   static int statusOf(Throwable error) {
@@ -68,7 +72,7 @@ final class HttpErrors {
 
   /** Returns whether the message can quote a body, although the error has no status. */
   static boolean isFromParser(Throwable error) {
-    return Throwables.find(error, each -> each.getClass().getName().contains(".jackson.")) != null;
+    return Throwables.find(error, each -> isOfParser(each.getClass())) != null;
   }
 
   private static int statusIn(@Nullable Object value, int depth) {

@@ -107,6 +107,11 @@ public final class Reason {
     return text.substring(0, end);
   }
 
+  /** Returns a text with the same first line that is short enough to be kept. */
+  static String bounded(String text) {
+    return text.length() <= MAX_LINE ? text : firstLine(text);
+  }
+
   static String firstLine(String text) {
     int start = 0;
     while (start < text.length() && " \t\r\n".indexOf(text.charAt(start)) >= 0) {

@@ -11,6 +11,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.StringJoiner;
 import java.util.function.Function;
+import java.util.function.Supplier;
 
 /**
  * Builds a failure's reason from safe parts, such as a status or an error code, so that none of the
@@ -37,11 +38,25 @@ final class ReasonParts {
 
   private ReasonParts() {}
 
-  /** Returns what follows the type in the reason of the error, or "". */
-  static String of(Throwable error, Facts facts) {
-    var errors = new ArrayList<Throwable>();
-    collect(error, errors);
+  /**
+   * Returns what builds the text that follows the type in the reason, which can be empty. It refers
+   * to no error.
+   */
+  static Supplier<String> of(Throwable error, Facts facts, boolean isPlain) {
+    List<Throwable> errors = isPlain ? List.of(error) : collect(error, new ArrayList<>());
+    var messages = new ArrayList<String>(1);
+    for (Throwable each : errors) {
+      // Channels throw the plain type. The message of any other type can quote a body.
+      if (each.getClass() == IOException.class || FailureKind.isOfNetwork(each)) {
+        messages.add(Reason.bounded(Throwables.messageOf(each)));
+      }
+    }
     String type = FailureKind.typeOf(error);
+    String innermost = innermostType(errors);
+    return () -> build(facts, messages, type, innermost);
+  }
+
+  private static String build(Facts facts, List<String> messages, String type, String innermost) {
     var parts = new StringJoiner(", ");
     addFirst(parts, facts.chains(), chain -> labelled("HTTP status ", chain.status()));
     addFirst(
@@ -50,18 +65,17 @@ final class ReasonParts {
         chain -> chain.sqlstate().isEmpty() ? "" : "SQLSTATE " + chain.sqlstate());
     addFirst(parts, facts.chains(), chain -> labelled("error ", chain.number()));
     addFirst(parts, facts.chains(), chain -> codeOf(chain, type));
-    addFirst(parts, errors, ReasonParts::errnoOf);
+    addFirst(parts, messages, ReasonParts::errnoOf);
     if (parts.length() > 0) {
       return parts.toString();
     }
-    String innermost = innermostType(errors);
     return innermost.equals(type) ? "" : "caused by " + innermost;
   }
 
   /** Lists the error, and then its members or its causes. */
-  private static void collect(Throwable error, List<Throwable> errors) {
+  private static List<Throwable> collect(Throwable error, List<Throwable> errors) {
     if (errors.size() == MAX_ERRORS) {
-      return;
+      return errors;
     }
     errors.add(error);
     try {
@@ -78,6 +92,7 @@ final class ReasonParts {
     } catch (Throwable broken) {
       // The errors so far still give a reason.
     }
+    return errors;
   }
 
   private static <T> void addFirst(StringJoiner parts, List<T> sources, Function<T, String> read) {
@@ -103,12 +118,8 @@ final class ReasonParts {
     return "";
   }
 
-  private static String errnoOf(Throwable error) {
-    // Channels throw the plain type. The message of any other type can quote a body.
-    if (error.getClass() != IOException.class && !FailureKind.isOfNetwork(error)) {
-      return "";
-    }
-    String message = Reason.firstLine(Throwables.messageOf(error));
+  private static String errnoOf(String text) {
+    String message = Reason.firstLine(text);
     for (var errno : ERRNOS) {
       if (message.contains(errno.getKey())) {
         return errno.getValue();

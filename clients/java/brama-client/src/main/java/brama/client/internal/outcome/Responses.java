@@ -2,6 +2,7 @@ package brama.client.internal.outcome;
 
 import brama.client.Failure;
 import brama.client.internal.base.Throwables;
+import brama.client.internal.base.Types;
 import java.lang.reflect.Method;
 import java.net.http.HttpHeaders;
 import java.net.http.HttpResponse;
@@ -19,15 +20,12 @@ public final class Responses {
   private static final String REASON = "HTTP status ";
 
   private static final ClassValue<Optional<Method>> STATUS_GETTER =
-      new ClassValue<>() {
-        @Override
-        protected Optional<Method> computeValue(Class<?> type) {
-          return Stream.of("code", "statuscode", "status", "statusline", "value")
-              .map(name -> Shapes.getter(type, name))
-              .filter(Objects::nonNull)
-              .findFirst();
-        }
-      };
+      Types.cache(
+          type ->
+              Stream.of("code", "statuscode", "status", "statusline", "value")
+                  .map(name -> Shapes.getter(type, name))
+                  .filter(Objects::nonNull)
+                  .findFirst());
 
   private Responses() {}
 

@@ -1,9 +1,9 @@
 package brama.client.internal.outcome;
 
+import brama.client.internal.base.Types;
 import java.util.List;
 import java.util.concurrent.CompletionStage;
 import java.util.regex.Pattern;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -58,28 +58,7 @@ public enum Results {
 
   private static final List<Results> ALL = List.of(values());
 
-  // A value of a type of this library would keep its class loader alive after a redeployment.
-  private static final ClassValue<Integer> BY_TYPE =
-      new ClassValue<>() {
-        @Override
-        protected Integer computeValue(Class<?> type) {
-          if (CompletionStage.class.isAssignableFrom(type)) {
-            return ALL.indexOf(STAGE);
-          } else if (type.getName().equals("java.net.http.HttpResponse")) {
-            return ALL.indexOf(HTTP);
-          } else if (ENDS_LATER.matcher(type.getName()).matches()) {
-            return ALL.indexOf(PENDING);
-          }
-          Stream<Class<?>> parents = Stream.ofNullable(type.getSuperclass());
-          Results own = successByName(type.getName());
-          int kind =
-              Stream.concat(parents, Stream.of(type.getInterfaces()))
-                  .map(this::get)
-                  .reduce(ALL.indexOf(own), Math::max);
-          // The pages of Azure extend its stream.
-          return ALL.get(kind) == STREAM && type.getName().contains("Paged") ? 0 : kind;
-        }
-      };
+  private static final ClassValue<Integer> BY_TYPE = Types.cache(type -> ALL.indexOf(ofType(type)));
 
   public static Results of(@Nullable Object result) {
     return result == null ? PLAIN : ALL.get(BY_TYPE.get(result.getClass()));
@@ -87,6 +66,20 @@ public enum Results {
 
   public boolean isResponse() {
     return this == RESPONSE || this == HTTP;
+  }
+
+  private static Results ofType(Class<?> type) {
+    if (CompletionStage.class.isAssignableFrom(type)) {
+      return STAGE;
+    } else if (type.getName().equals("java.net.http.HttpResponse")) {
+      return HTTP;
+    } else if (ENDS_LATER.matcher(type.getName()).matches()) {
+      return PENDING;
+    }
+    int own = ALL.indexOf(successByName(type.getName()));
+    Results kind = ALL.get(Types.parents(type).map(BY_TYPE::get).reduce(own, Math::max));
+    // The pages of Azure extend its stream.
+    return kind == STREAM && type.getName().contains("Paged") ? PLAIN : kind;
   }
 
   private static Results successByName(String type) {

@@ -1,5 +1,6 @@
 package brama.client.internal.outcome;
 
+import brama.client.internal.base.Types;
 import java.lang.reflect.Field;
 import java.lang.reflect.Member;
 import java.lang.reflect.Method;
@@ -46,53 +47,25 @@ final class Shapes {
 
   private static final int MAX_ENTRIES = 128;
 
-  // A value of a type of this library would keep its class loader alive after a redeployment.
-  private static final ClassValue<Map<String, Member>> MEMBERS =
-      new ClassValue<>() {
-        @Override
-        protected Map<String, Member> computeValue(Class<?> type) {
-          var members = new HashMap<String, Member>();
-          for (Field field : type.getFields()) {
-            if (isPart(field) && field.trySetAccessible()) {
-              members.put(plain(field.getName()), field);
-            }
-          }
-          // A module can hide a class, and export only its interface.
-          Stream<Class<?>> parent = Stream.ofNullable(type.getSuperclass());
-          Stream.concat(parent, Stream.of(type.getInterfaces()))
-              .forEach(each -> members.putAll(get(each)));
-          for (Method method : type.getMethods()) {
-            String name = isPart(method) ? nameOf(method) : null;
-            if (name != null && method.trySetAccessible()) {
-              members.put(name, method);
-            }
-          }
-          return Map.copyOf(members);
-        }
-      };
+  private static final ClassValue<Map<String, Member>> MEMBERS = Types.cache(Shapes::findMembers);
+
+  /** The readable fields by their names, also the private ones. */
+  private static final ClassValue<Map<String, Field>> FIELDS = Types.cache(Shapes::findFields);
 
   /** What may be read for each name, in order. */
   private static final ClassValue<Map<String, List<Member>>> SOURCES =
-      new ClassValue<>() {
-        @Override
-        protected Map<String, List<Member>> computeValue(Class<?> type) {
-          var sources = new HashMap<String, List<Member>>();
-          membersOf(type)
-              .forEach((name, member) -> sources.put(name, sourcesOf(type, name, member)));
-          return sources;
-        }
-      };
+      Types.cache(Shapes::findSources);
 
   private Shapes() {}
 
   /** Returns whether an error is known to have no parts, as those of the JDK. */
-  static boolean isBare(Throwable error) {
-    return SOURCES.get(error.getClass()).isEmpty();
+  static boolean isBare(Class<?> error) {
+    return SOURCES.get(error).isEmpty();
   }
 
   /** Returns whether {@code owner} has a getter or a field of this name, or can have such a key. */
-  static boolean canHave(Object owner, String name) {
-    return owner instanceof Map || SOURCES.get(owner.getClass()).containsKey(name);
+  static boolean canHave(Class<?> owner, String name) {
+    return Map.class.isAssignableFrom(owner) || SOURCES.get(owner).containsKey(name);
   }
 
   /** Returns a getter's result, a field, or the entry of a map. */
@@ -132,12 +105,46 @@ final class Shapes {
     return membersOf(type).get(name) instanceof Method getter ? getter : null;
   }
 
+  /** Returns the value of a field, which can be private. */
+  static @Nullable Object stored(@Nullable Object owner, String name) {
+    try {
+      Field field = owner == null ? null : FIELDS.get(owner.getClass()).get(name);
+      return field == null ? null : field.get(owner);
+    } catch (IllegalAccessException unreadable) {
+      return null;
+    }
+  }
+
+  private static Map<String, Member> findMembers(Class<?> type) {
+    var members = new HashMap<String, Member>();
+    for (Field field : type.getFields()) {
+      if (isPart(field) && field.trySetAccessible()) {
+        members.put(plain(field.getName()), field);
+      }
+    }
+    // A module can hide a class, and export only its interface.
+    Types.parents(type).forEach(each -> members.putAll(MEMBERS.get(each)));
+    for (Method method : type.getMethods()) {
+      String name = isPart(method) ? nameOf(method) : null;
+      if (name != null && method.trySetAccessible()) {
+        members.put(name, method);
+      }
+    }
+    return Map.copyOf(members);
+  }
+
+  private static Map<String, List<Member>> findSources(Class<?> type) {
+    var sources = new HashMap<String, List<Member>>();
+    membersOf(type).forEach((name, member) -> sources.put(name, sourcesOf(type, name, member)));
+    return sources;
+  }
+
   private static List<Member> sourcesOf(Class<?> type, String name, Member member) {
     if (!(member instanceof Method getter)
         || LIBRARY.matcher(member.getDeclaringClass().getName()).matches()) {
       return List.of(member);
     }
-    Field field = storageOf(type, name);
+    Field field = FIELDS.get(type).get(name);
     if (!COMMON_GETTER.matcher(name).matches()) {
       return field == null ? List.of() : List.of(field);
     }
@@ -149,22 +156,17 @@ final class Shapes {
         : List.of(getter);
   }
 
-  /** Returns the readable field of this name, which can be private. */
-  static @Nullable Field storageOf(Class<?> type, String name) {
+  private static Map<String, Field> findFields(Class<?> type) {
+    var fields = new HashMap<String, Field>();
     try {
-      for (Class<?> each = type; each != null; each = each.getSuperclass()) {
-        for (Field field : each.getDeclaredFields()) {
-          if (plain(field.getName()).equals(name)
-              && !Modifier.isStatic(field.getModifiers())
-              && field.trySetAccessible()) {
-            return field;
-          }
-        }
-      }
-      return null;
+      Types.withSuperclasses(type)
+          .flatMap(each -> Stream.of(each.getDeclaredFields()))
+          .filter(field -> !Modifier.isStatic(field.getModifiers()) && field.trySetAccessible())
+          .forEach(field -> fields.putIfAbsent(plain(field.getName()), field));
     } catch (LinkageError | SecurityException unreadable) {
-      return null;
+      // The fields of the subclasses so far can still be read.
     }
+    return fields;
   }
 
   private static Map<String, Member> membersOf(Class<?> type) {

@@ -68,10 +68,8 @@ public final class ClientRuntime {
     status = new ClientStatus(settings.endpoints.isEmpty(), log);
     network =
         new Network(settings, threads, log, stalls, status, pace, exceptions, this::onUnreachable);
-    gateContext = new GateContext(settings, log, stalls, status, pace, new Requests());
-    context =
-        new SessionContext(
-            settings, exceptions, threads, stalls, pace, log, status, network, gateContext);
+    context = new SessionContext(network, new Requests());
+    gateContext = context;
     gates = new Gates(context, this::feedWithCapacity, this::onForgotten);
     cluster = new Cluster(context, gates, () -> feeds.forEach(feed -> feed.search.wake()));
     reporter = new Reporter(context, cluster, gates);
@@ -102,8 +100,7 @@ public final class ClientRuntime {
     threads.after(Stalls.TICK, this::tick);
     long now = stalls.tick();
     feeds.forEach(feed -> feed.tick(now));
-    gates.values().forEach(gate -> gate.tick(now));
-    gates.forgetUnused();
+    gates.tick(now);
     gateContext.rejections.tick(now);
     // Between the loss of a node and `unreachableAfter`, the client is neither online nor offline.
     boolean connected = isConnected();
@@ -257,6 +254,11 @@ public final class ClientRuntime {
     @Override
     public void reportWithin(long limit) {
       reporter.reportWithin(limit);
+    }
+
+    @Override
+    public void tickSoon(CircuitName circuit) {
+      gates.tickSoon(circuit);
     }
 
     @Override

@@ -43,12 +43,12 @@ public final class Cluster {
   Json envelope(long timeout) {
     String id = instance.updateAndGet(known -> known.isEmpty() ? ThisProcess.randomId() : known);
     Json client =
-        Json.of("instance", id, "service", context.settings().service, "host", ThisProcess.HOST);
+        Json.of("instance", id, "service", context.settings.service, "host", ThisProcess.HOST);
     client
         .put("pid", ThisProcess.PID)
         .put("version", "java/" + VERSION)
-        .put("dropped_outcomes", context.status().dropped.get());
-    return Json.of("client", client, "cluster_id", context.gateContext().clusterId)
+        .put("dropped_outcomes", context.status.dropped.get());
+    return Json.of("client", client, "cluster_id", context.clusterId)
         .put("timeout_ms", Math.max(timeout / MILLI * 19 / 20, 1));
   }
 
@@ -64,7 +64,7 @@ public final class Cluster {
       boolean registers,
       Consumer<Json> fields,
       long limit) {
-    long timeout = Math.min(limit, context.pace().attemptTimeout());
+    long timeout = Math.min(limit, context.pace.attemptTimeout());
     Json request = envelope(timeout);
     var registered = new HashMap<Gate, Json>();
     Supplier<@Nullable Json> body =
@@ -84,15 +84,13 @@ public final class Cluster {
         };
     Json response = connection.requestAnywhere(SYNC, body, timeout);
     if (response.has("warning")) {
-      context.log().warn("the cluster warns", response.text("warning", ""));
+      context.log.warn("the cluster warns", response.text("warning", ""));
     }
     int results = response.list("results").size();
     int permits = response.list("permits").size();
     if (results != request.list("items").size() || permits != request.list("acquire").size()) {
-      throw context
-          .exceptions()
-          .cluster(
-              connection.node.endpoint() + ": the response lacks its results", Exceptions.UNKNOWN);
+      throw context.exceptions.cluster(
+          connection.node.endpoint() + ": the response lacks its results", Exceptions.UNKNOWN);
     } else if (response.is("has_quorum")) {
       apply(response, false);
       onNotes(response, registered);
@@ -108,7 +106,7 @@ public final class Cluster {
 
   /** Reads views from one node, and returns whether that has a quorum. */
   boolean inquire(Connection connection, Supplier<@Nullable Json> request) {
-    Json response = connection.request(SYNC, request, context.pace().attemptTimeout());
+    Json response = connection.request(SYNC, request, context.pace.attemptTimeout());
     if (response.is("has_quorum")) {
       apply(response, false);
     } else {
@@ -119,15 +117,14 @@ public final class Cluster {
 
   /** Takes the modes of a message without a quorum. */
   public void applyModesWithoutQuorum(Json response) {
-    long now = context.stalls().now();
+    long now = context.stalls.now();
     String id = response.object("header").text("cluster_id", "");
-    context.network().warmUp.onAnswer(response);
+    context.network.warmUp.onAnswer(response);
     synchronized (this) {
-      if (!context.gateContext().clusterId.isEmpty()
-          && !context.gateContext().clusterId.equals(id)) {
+      if (!context.clusterId.isEmpty() && !context.clusterId.equals(id)) {
         return;
       }
-      context.gateContext().noQuorumAt = now;
+      context.noQuorumAt = now;
       for (Json view : response.objects("views")) {
         Gate gate = allGates.get(view.name());
         if (gate != null && !view.has("error")) {
@@ -140,37 +137,31 @@ public final class Cluster {
 
   /** Takes the views of a message with a quorum. */
   public void apply(Json response, boolean streamed) {
-    long now = context.stalls().now();
+    long now = context.stalls.now();
     String id = response.object("header").text("cluster_id", "");
     Json pace = response.object("pace");
-    context.network().warmUp.onAnswer(response);
+    context.network.warmUp.onAnswer(response);
     synchronized (this) {
-      boolean replaced =
-          !context.gateContext().clusterId.isEmpty() && !context.gateContext().clusterId.equals(id);
-      context.gateContext().clusterId = id;
+      boolean replaced = !context.clusterId.isEmpty() && !context.clusterId.equals(id);
+      context.clusterId = id;
       if (replaced) {
-        context
-            .log()
-            .write(
-                Level.WARNING,
-                "the cluster was replaced by " + id + "; circuits are registered again");
+        context.log.write(
+            Level.WARNING, "the cluster was replaced by " + id + "; circuits are registered again");
         allGates.changeAll(Gate::onNewCluster);
       }
-      if (context.pace().maxShare != pace.number("max_share", 1)) {
-        context.pace().maxShare = pace.number("max_share", 1);
+      if (context.pace.maxShare != pace.number("max_share", 1)) {
+        context.pace.maxShare = pace.number("max_share", 1);
         allGates.values().forEach(Gate::refresh);
       }
-      if (streamed || !context.settings().stream) {
+      if (streamed || !context.settings.stream) {
         long spread = Clock.millis(pace, "spread_ms", 0);
-        context.pace().report = Clock.millis(pace, "report_ms", 0);
-        context.pace().extraTime = spread >= BUSY_SPREAD ? 2 * spread : 0;
+        context.pace.report = Clock.millis(pace, "report_ms", 0);
+        context.pace.extraTime = spread >= BUSY_SPREAD ? 2 * spread : 0;
       }
       for (Json view : response.objects("views")) {
         if (view.has("error")) {
-          context
-              .status()
-              .refused(
-                  "the cluster refuses " + view.name(), view.object("error").text("message", ""));
+          context.status.refused(
+              "the cluster refuses " + view.name(), view.object("error").text("message", ""));
         }
         Gate gate = allGates.get(view.name());
         if (gate != null) {
@@ -198,8 +189,8 @@ public final class Cluster {
 
   private void note(Gate gate, String kind, String text, boolean askedToFollow) {
     if (gate.get(() -> gate.registration.takeNote(kind, askedToFollow))) {
-      context.status().lastError = kind.equals("refused") ? text : context.status().lastError;
-      context.log().write(kind.equals("newer_process") ? Level.INFO : Level.WARNING, text);
+      context.status.lastError = kind.equals("refused") ? text : context.status.lastError;
+      context.log.write(kind.equals("newer_process") ? Level.INFO : Level.WARNING, text);
     }
   }
 }

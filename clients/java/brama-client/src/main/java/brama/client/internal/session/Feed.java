@@ -45,7 +45,7 @@ abstract class Feed implements Gates.Source {
     this.context = context;
     this.cluster = cluster;
     search = new NodeSearch(context, this);
-    offlineAt = Clock.read() + context.settings().unreachableAfter;
+    offlineAt = Clock.read() + context.settings.unreachableAfter;
   }
 
   @Override
@@ -76,8 +76,8 @@ abstract class Feed implements Gates.Source {
    * Moves the attempts that wait for another node to this one, which has answered with a quorum.
    */
   void moveTo(Nodes.Node node) {
-    context.network().nodes.preferred = node;
-    context.network().connections.forEach(Connection::onMove);
+    context.network.nodes.preferred = node;
+    context.network.connections.forEach(Connection::onMove);
   }
 
   /** Returns whether a call would wait for a view. */
@@ -97,7 +97,7 @@ abstract class Feed implements Gates.Source {
             .limit(MAX_CIRCUITS)
             .map(
                 gate -> gate.get(() -> gate.registration.wanted(withTags && gate.streamed, false)));
-    return cluster.envelope(context.pace().attemptTimeout()).put("circuits", wanted.toList());
+    return cluster.envelope(context.pace.attemptTimeout()).put("circuits", wanted.toList());
   }
 
   @Override
@@ -118,33 +118,31 @@ abstract class Feed implements Gates.Source {
   /** Notices that the feed has gone offline. */
   final void tick(long now) {
     if (now >= offlineAt && !offline.getAndSet(true)) {
-      String choice = Json.nameOf(context.settings().onUnreachable);
-      context
-          .log()
-          .warn(
-              "deciding without the cluster (" + choice + ")",
-              requireNonNullElse(context.status().lastError, "no answer"));
+      String choice = Json.nameOf(context.settings.onUnreachable);
+      context.log.warn(
+          "deciding without the cluster (" + choice + ")",
+          requireNonNullElse(context.status.lastError, "no answer"));
       gates.forEach(Gate::refresh);
     }
   }
 
   /** Gives the cluster its full time to answer, because it is not at fault for the old views. */
   final void awaitViews(long now) {
-    awaitUntil = now + context.settings().acquireTimeout;
-    offlineAt = now + context.settings().unreachableAfter;
+    awaitUntil = now + context.settings.acquireTimeout;
+    offlineAt = now + context.settings.unreachableAfter;
   }
 
   final void onCurrent(Nodes.Node node) {
     if (offline.getAndSet(false)) {
-      context.log().write(Level.INFO, "the cluster decides again, through " + node.endpoint());
+      context.log.write(Level.INFO, "the cluster decides again, through " + node.endpoint());
     }
-    context.network().nodes.preferred = node;
+    context.network.nodes.preferred = node;
     awaitUntil = 0;
     if (offlineAt != NEVER) {
       search.end();
       offlineAt = NEVER;
-      context.gateContext().noQuorumAt = -NEVER;
-      context.network().connections.forEach(Connection::onMove);
+      context.noQuorumAt = -NEVER;
+      context.network.connections.forEach(Connection::onMove);
       // The gates must leave their offline breakers, and an unchanged view does not come again.
       gates.forEach(Gate::refresh);
     }
@@ -153,7 +151,7 @@ abstract class Feed implements Gates.Source {
   /** Notes the loss of the node. {@code since} is when it was last expected to answer. */
   final void onLost(long since) {
     if (offlineAt == NEVER) {
-      offlineAt = since + context.settings().unreachableAfter + context.pace().extraTime;
+      offlineAt = since + context.settings.unreachableAfter + context.pace.extraTime;
       forgetStream();
       search.wake();
     }

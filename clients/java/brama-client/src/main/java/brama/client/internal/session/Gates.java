@@ -14,6 +14,7 @@ import java.lang.ref.WeakReference;
 import java.util.Collection;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.function.Consumer;
@@ -71,6 +72,11 @@ public final class Gates {
   private final Map<CircuitName, Entry> entries = new ConcurrentHashMap<>();
   private final AtomicLong created = new AtomicLong();
 
+  /** The gates that have work for the next tick, so that an idle one costs the timer nothing. */
+  private final Set<CircuitName> ticking = ConcurrentHashMap.newKeySet();
+
+  private long nextEvictionAt;
+
   Gates(SessionContext context, Supplier<Source> feedWithCapacity, Consumer<Gate> onForgotten) {
     this.context = context;
     this.feedWithCapacity = feedWithCapacity;
@@ -127,6 +133,23 @@ public final class Gates {
     }
   }
 
+  void tickSoon(CircuitName name) {
+    if (!context.status.closed) {
+      ticking.add(name);
+    }
+  }
+
+  void tick(long now) {
+    for (CircuitName name : List.copyOf(ticking)) {
+      ticking.remove(name);
+      ifKnown(name, gate -> gate.tick(now));
+    }
+    if (now >= nextEvictionAt) {
+      nextEvictionAt = now + Clock.SECOND;
+      forgetUnused();
+    }
+  }
+
   public synchronized void forgetUnused() {
     for (Entry entry : entries.values()) {
       Gate gate = entry.gate;
@@ -172,8 +195,8 @@ public final class Gates {
     if (created.incrementAndGet() % KEPT == 0) {
       forgetUnused();
     }
-    Source feed = context.status().isAlone() ? null : feedWithCapacity.get();
-    var entry = new Entry(new Gate(context.gateContext(), name), feed);
+    Source feed = context.status.isAlone() ? null : feedWithCapacity.get();
+    var entry = new Entry(new Gate(context, name), feed);
     // Calls find the gate with its feed, and its first view finds the gate.
     entry.gate.feed = feed;
     entries.put(name, entry);

@@ -86,7 +86,7 @@ final class NodeSearch {
 
   void wake() {
     if (!woken.getAndSet(true)) {
-      context.threads().after(0, this::step);
+      context.threads.after(0, this::step);
     }
   }
 
@@ -103,8 +103,8 @@ final class NodeSearch {
       hasWinner = false;
     }
     long next =
-        context.status().closed || feed.offlineAt == NEVER ? NEVER : ask(context.stalls().now());
-    cancelAlarm = next < NEVER ? context.threads().after(next - Clock.read(), this::step) : null;
+        context.status.closed || feed.offlineAt == NEVER ? NEVER : ask(context.stalls.now());
+    cancelAlarm = next < NEVER ? context.threads.after(next - Clock.read(), this::step) : null;
   }
 
   /** Begins the requests that are due, and returns when the next one is. */
@@ -117,7 +117,7 @@ final class NodeSearch {
     }
     long silence = silenceLimit.get();
     boolean isNeeded = silence < NEVER && feed.lacksViews(now);
-    if (context.gateContext().lacksQuorum(now)) {
+    if (context.lacksQuorum(now)) {
       // An election must not make a whole fleet ask all nodes.
       return isNeeded || now >= feed.offlineAt ? askAll(now) : feed.offlineAt;
     }
@@ -130,7 +130,7 @@ final class NodeSearch {
     if (last == null) {
       return now + silence;
     }
-    List<Node> nodes = context.network().nodes.all();
+    List<Node> nodes = context.network.nodes.all();
     int inUse = nodes.indexOf(last.node);
     for (int i = 1; i < nodes.size(); i++) {
       long left = silence - last.silentFor(now);
@@ -149,9 +149,9 @@ final class NodeSearch {
     List<Gate> gates = List.copyOf(feed.gates);
     long next = NEVER;
     boolean inVain = true;
-    for (Node node : context.network().nodes.all()) {
+    for (Node node : context.network.nodes.all()) {
       Inquiry inquiry = inquiryOf(node);
-      next = Math.min(next, askIfDue(inquiry, INTERVAL + context.pace().extraTime, now));
+      next = Math.min(next, askIfDue(inquiry, INTERVAL + context.pace.extraTime, now));
       inVain &= !inquiry.running && !inquiry.hasQuorum && inquiry.version == feed.changes.get();
     }
     if (inVain) {
@@ -162,7 +162,7 @@ final class NodeSearch {
 
   private Inquiry inquiryOf(Node node) {
     return inquiries.computeIfAbsent(
-        node, any -> new Inquiry(new Connection(context.network(), node)));
+        node, any -> new Inquiry(new Connection(context.network, node)));
   }
 
   /** Returns when the next request to the node is due. */
@@ -178,7 +178,7 @@ final class NodeSearch {
     inquiry.running = true;
     inquiry.askedAt = now;
     inquiry.version = version;
-    context.threads().start("search", () -> send(inquiry));
+    context.threads.start("search", () -> send(inquiry));
     return NEVER;
   }
 

@@ -22,7 +22,7 @@ final class Poller extends Feed {
 
   Poller(SessionContext context, Cluster cluster) {
     super(context, cluster);
-    connection = new Connection(context.network(), context.network().nodes.preferred);
+    connection = new Connection(context.network, context.network.nodes.preferred);
   }
 
   @Override
@@ -50,7 +50,7 @@ final class Poller extends Feed {
 
   @Override
   void resume() {
-    if (wanted && context.stalls().tickedAt < offlineAt) {
+    if (wanted && context.stalls.tickedAt < offlineAt) {
       awaitViews(Clock.read());
     }
   }
@@ -61,12 +61,12 @@ final class Poller extends Feed {
       work.await(NEVER);
       return;
     }
-    long began = context.stalls().now();
+    long began = context.stalls.now();
     try {
       // Only calls register a circuit. Otherwise the cluster could never remove an idle one.
       cluster.views(connection, gates.stream().limit(MAX_CIRCUITS).toList(), false, NEVER);
       // The answer is old if the process has stood still since.
-      if (began >= context.stalls().resumedAt) {
+      if (began >= context.stalls.resumedAt) {
         askedAt = Math.max(began, Clock.read() - REFRESH_AGE / 2);
         onCurrent(connection.node);
         wanted = false;

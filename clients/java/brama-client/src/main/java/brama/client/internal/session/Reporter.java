@@ -78,8 +78,8 @@ public final class Reporter {
     this.context = context;
     this.cluster = cluster;
     this.allGates = allGates;
-    connection = new Connection(context.network(), context.network().nodes.home);
-    nextRegularAt = Clock.read() + Clock.between(0, 1, context.settings().reportInterval);
+    connection = new Connection(context.network, context.network.nodes.home);
+    nextRegularAt = Clock.read() + Clock.between(0, 1, context.settings.reportInterval);
   }
 
   /** Schedules an early report. A {@code regular} one also counts for failure rates. */
@@ -105,14 +105,14 @@ public final class Reporter {
    * {@code untilDeadline} is set, it gives up as soon as a new attempt has failed on every node.
    */
   public synchronized boolean flush(long deadline, boolean untilDeadline) {
-    long dropped = context.status().dropped.get();
+    long dropped = context.status.dropped.get();
     long began = Clock.read();
     long thisFlush = ++flushesRequested;
     work.raise();
     try {
       while (flushesCompleted < thisFlush
           && Clock.read() < deadline
-          && !context.status().closed
+          && !context.status.closed
           && (untilDeadline || !isStuckSince(began))) {
         NANOSECONDS.timedWait(this, deadline - Clock.read());
       }
@@ -120,11 +120,11 @@ public final class Reporter {
       Thread.currentThread().interrupt();
       return false;
     }
-    return flushesCompleted >= thisFlush && dropped == context.status().dropped.get();
+    return flushesCompleted >= thisFlush && dropped == context.status.dropped.get();
   }
 
   private boolean isStuckSince(long time) {
-    return outcomesInFlight.get() != 0 && context.network().nodes.allFailedSince(time);
+    return outcomesInFlight.get() != 0 && context.network.nodes.allFailedSince(time);
   }
 
   /** Lets each waiting {@link #flush} check whether it should give up. */
@@ -165,8 +165,8 @@ public final class Reporter {
       return;
     }
     var gates = round.gates.entrySet().iterator();
-    while (gates.hasNext() && !context.status().closed) {
-      String clusterId = context.gateContext().clusterId;
+    while (gates.hasNext() && !context.status.closed) {
+      String clusterId = context.clusterId;
       Map<Gate, List<Taken>> batch = takeBatch(gates);
       if (!batch.isEmpty()) {
         deliver(batch, clusterId, round.deferrable);
@@ -180,7 +180,7 @@ public final class Reporter {
     if (isFlushing()) {
       return now;
     } else if (isDeferred(now)) {
-      return context.pace().reconnectAt;
+      return context.pace.reconnectAt;
     }
     return Math.min(nextRegularAt, due.isEmpty() ? NEVER : nextEarlyAt);
   }
@@ -191,7 +191,7 @@ public final class Reporter {
       return null;
     }
     if (isFlushing() || now >= nextRegularAt) {
-      long interval = context.gateContext().reportInterval();
+      long interval = context.reportInterval();
       for (Gate gate : allGates.values()) {
         due.put(gate, true);
         interval = Math.min(interval, gate.report.every());
@@ -207,7 +207,7 @@ public final class Reporter {
   }
 
   private synchronized void endRound(Round round) {
-    if (!context.status().closed) {
+    if (!context.status.closed) {
       flushesCompleted = round.flushes;
     }
     notifyAll();
@@ -222,13 +222,13 @@ public final class Reporter {
    * overload the next one. Reports wait for that time too, until one of them is urgent.
    */
   private synchronized boolean isDeferred(long now) {
-    return now < context.pace().reconnectAt && allDueAreDeferrable && !isFlushing();
+    return now < context.pace.reconnectAt && allDueAreDeferrable && !isFlushing();
   }
 
   /** Takes the outcomes of as many circuits as fit into one request. */
   private Map<Gate, List<Taken>> takeBatch(Iterator<Map.Entry<Gate, Boolean>> gates) {
     var batch = new LinkedHashMap<Gate, List<Taken>>();
-    long now = context.stalls().now();
+    long now = context.stalls.now();
     int items = 0;
     int characters = 0;
     while (gates.hasNext() && items < BATCH_ITEMS && characters < BATCH_CHARACTERS) {
@@ -256,17 +256,15 @@ public final class Reporter {
         request -> {
           markStaleItems(batch);
           request.put("cluster_id", clusterId).put("can_wait", deferrable);
-          request.put(
-              "session",
-              Json.of("id", context.gateContext().sessions.get(0), "sequence", sequence));
+          request.put("session", Json.of("id", context.sessions.get(0), "sequence", sequence));
           request.put("items", all.stream().map(Taken::item).toList());
         };
-    if (context.gateContext().sessions.isEmpty()) {
+    if (context.sessions.isEmpty()) {
       beginSession();
     }
     // This stays NEVER for as long as no attempt can have been applied.
     long giveUpAt = NEVER;
-    while (!context.status().closed) {
+    while (!context.status.closed) {
       long sentAt = Clock.read();
       try {
         onAccepted(all, cluster.sync(connection, batch.keySet(), true, fields, NEVER));
@@ -280,8 +278,8 @@ public final class Reporter {
           awaitRetry(error, deferrable, giveUpAt);
         }
         if (!error.isTemporary() || Clock.read() >= giveUpAt) {
-          context.network().explain(error);
-          context.status().drop(outcomesInFlight.getAndSet(0), String.valueOf(error.getMessage()));
+          context.network.explain(error);
+          context.status.drop(outcomesInFlight.getAndSet(0), String.valueOf(error.getMessage()));
           beginSession();
           return;
         }
@@ -297,7 +295,7 @@ public final class Reporter {
     for (int i = 0; i < results.size(); i++) {
       Json result = results.get(i);
       if (result.has("error")) {
-        context.status().drop(items.get(i).size(), result.object("error").text("message", ""));
+        context.status.drop(items.get(i).size(), result.object("error").text("message", ""));
       }
     }
   }
@@ -305,8 +303,8 @@ public final class Reporter {
   private void awaitRetry(ClusterException error, boolean deferrable, long giveUpAt) {
     wakeFlushes();
     connection.failOver(error, giveUpAt);
-    while (deferrable && isDeferred(Clock.read()) && !context.status().closed) {
-      work.await(context.pace().reconnectAt);
+    while (deferrable && isDeferred(Clock.read()) && !context.status.closed) {
+      work.await(context.pace.reconnectAt);
     }
   }
 
@@ -315,7 +313,7 @@ public final class Reporter {
    * content of a repeated batch, so the changed batch still counts once.
    */
   private void markStaleItems(Map<Gate, List<Taken>> batch) {
-    long now = context.stalls().now();
+    long now = context.stalls.now();
     batch.forEach(
         (gate, items) -> {
           long before = gate.get(() -> gate.buffer.oldBefore(now));
@@ -330,10 +328,8 @@ public final class Reporter {
   /** Keeps the previous id too, because a suspension can still name the client by it. */
   private void beginSession() {
     String id = ThisProcess.randomId();
-    context.gateContext().sessions =
-        context.gateContext().sessions.isEmpty()
-            ? List.of(id)
-            : List.of(id, context.gateContext().sessions.get(0));
+    context.sessions =
+        context.sessions.isEmpty() ? List.of(id) : List.of(id, context.sessions.get(0));
     sequence = 1;
   }
 }

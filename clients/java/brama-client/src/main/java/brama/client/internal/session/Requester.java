@@ -34,7 +34,7 @@ public final class Requester {
   Requester(SessionContext context, Cluster cluster) {
     this.context = context;
     this.cluster = cluster;
-    connection = new Connection(context.network(), context.network().nodes.home);
+    connection = new Connection(context.network, context.network.nodes.home);
   }
 
   public void register(Gate gate) {
@@ -78,7 +78,7 @@ public final class Requester {
         connection.failOver(error, NEVER);
         return;
       }
-      context.status().refused("cannot register circuits", String.valueOf(error.getMessage()));
+      context.status.refused("cannot register circuits", String.valueOf(error.getMessage()));
     }
     for (Gate gate : gates) {
       gate.change(
@@ -97,10 +97,10 @@ public final class Requester {
             .toList();
     Consumer<Json> fields = request -> request.put("acquire", asked);
     long askedAt = Clock.read();
-    long deadline = askedAt + context.settings().acquireTimeout;
+    long deadline = askedAt + context.settings.acquireTimeout;
     List<Json> answers = List.of();
     boolean unsure = false;
-    while (answers.isEmpty() && !context.status().closed && Clock.read() < deadline) {
+    while (answers.isEmpty() && !context.status.closed && Clock.read() < deadline) {
       try {
         Json response = cluster.sync(connection, gates, true, fields, deadline - Clock.read());
         answers = response.objects("permits");
@@ -109,7 +109,7 @@ public final class Requester {
         connection.failOver(error, deadline);
       }
     }
-    if (context.pace().extraTime > 0) {
+    if (context.pace.extraTime > 0) {
       // A busy node can need longer than this short wait, so that is no reason to leave it.
       connection.failures = 0;
     }
@@ -120,7 +120,7 @@ public final class Requester {
   }
 
   private void answer(Gate gate, String id, Json result, boolean unsure, long askedAt) {
-    long now = context.stalls().now();
+    long now = context.stalls.now();
     Json answer = result.object("answer");
     long generation = answer.integer("generation", 0);
     gate.change(
@@ -128,10 +128,7 @@ public final class Requester {
           permits.remove(gate);
           if (answer.is("admitted")) {
             gate.permits.onAnswer(
-                new Origin(generation, context.gateContext().clusterId),
-                answer.text("permit_id", ""),
-                0,
-                now);
+                new Origin(generation, context.clusterId), answer.text("permit_id", ""), 0, now);
             return;
           }
           if (!result.has("answer")) {

@@ -1,23 +1,29 @@
 package brama.client.internal.session;
 
 import brama.client.internal.admission.context.GateContext;
-import brama.client.internal.base.ClientStatus;
+import brama.client.internal.admission.context.Uplink;
+import brama.client.internal.base.Alarms;
 import brama.client.internal.base.Exceptions;
-import brama.client.internal.base.Log;
-import brama.client.internal.base.Pace;
-import brama.client.internal.base.Settings;
-import brama.client.internal.base.Stalls;
 import brama.client.internal.base.Threads;
 import brama.client.internal.transport.Network;
 
-/** The lower layers of one client, which all its tasks use. */
-record SessionContext(
-    Settings settings,
-    Exceptions exceptions,
-    Threads threads,
-    Stalls stalls,
-    Pace pace,
-    Log log,
-    ClientStatus status,
-    Network network,
-    GateContext gateContext) {}
+/** The lower layers of one client, which all its tasks use: those of the gates, and the network. */
+final class SessionContext extends GateContext {
+  final Network network;
+  final Threads threads;
+  final Exceptions exceptions;
+
+  SessionContext(Network network, Uplink uplink) {
+    super(
+        network.settings,
+        network.log,
+        network.stalls,
+        new Alarms(network.threads),
+        network.status,
+        network.pace,
+        uplink);
+    this.network = network;
+    threads = network.threads;
+    exceptions = network.exceptions;
+  }
+}

@@ -42,7 +42,7 @@ final class Watcher extends Feed {
 
   Watcher(SessionContext context, Cluster cluster) {
     super(context, cluster);
-    route = new Connection(context.network(), context.network().nodes.preferred);
+    route = new Connection(context.network, context.network.nodes.preferred);
   }
 
   @Override
@@ -70,7 +70,7 @@ final class Watcher extends Feed {
 
   @Override
   void resume() {
-    if (context.stalls().tickedAt < offlineAt) {
+    if (context.stalls.tickedAt < offlineAt) {
       awaitViews(Clock.read());
     }
     // What waits in their sockets is old, and the node can have given them up.
@@ -81,9 +81,9 @@ final class Watcher extends Feed {
 
   @Override
   void step() {
-    long now = context.stalls().now();
+    long now = context.stalls.now();
     Watch watch = current;
-    Node home = context.network().nodes.home;
+    Node home = context.network.nodes.home;
     Node answering = found.getAndSet(null);
     if (watch == null && answering != null) {
       route.use(answering);
@@ -111,11 +111,11 @@ final class Watcher extends Feed {
 
   private void leave(ClusterException error, long delay) {
     long now = Clock.read();
-    context.network().explain(error);
+    context.network.explain(error);
     onLost(Math.min(now, expectedAt));
-    context.network().nodes.streaming = null;
-    if (context.pace().extraTime > 0) {
-      context.pace().reconnectAt = now + delay;
+    context.network.nodes.streaming = null;
+    if (context.pace.extraTime > 0) {
+      context.pace.reconnectAt = now + delay;
     }
     route.pauseUntil(now + delay);
     route.failOver(error, NEVER);
@@ -125,14 +125,14 @@ final class Watcher extends Feed {
   private @Nullable ClusterException open(Node node) {
     var watch = new Watch(node);
     opening = watch;
-    context.threads().start("stream", watch::run);
+    context.threads.start("stream", watch::run);
     while (!watch.complete
         && watch.error == null
-        && !context.status().closed
+        && !context.status.closed
         && node.equals(Objects.requireNonNullElse(found.get(), node))) {
       work.await(NEVER);
     }
-    long now = context.stalls().now();
+    long now = context.stalls.now();
     if (watch.isOld() || !watch.complete) {
       // Neither a standstill nor a faster node says anything against this one.
       ClusterException error = watch.isOld() ? null : watch.error;
@@ -145,7 +145,7 @@ final class Watcher extends Feed {
       previous.connection.close();
     }
     route.use(node);
-    context.network().nodes.streaming = node;
+    context.network.nodes.streaming = node;
     extendAt = now + Math.max(watch.size * TIME_PER_CIRCUIT, keep);
     returnAt = now + Clock.between(5, 30, SECOND);
     onCurrent(node);
@@ -159,20 +159,20 @@ final class Watcher extends Feed {
     final Connection connection;
     volatile boolean complete;
     volatile @Nullable ClusterException error;
-    private final long began = context.stalls().now();
+    private final long began = context.stalls.now();
     private long leaveAt = NEVER;
 
     Watch(Node node) {
-      connection = new Connection(context.network(), node);
+      connection = new Connection(context.network, node);
     }
 
     boolean isOld() {
-      return began < context.stalls().resumedAt;
+      return began < context.stalls.resumedAt;
     }
 
     void run() {
       ClusterException end =
-          context.exceptions().cluster("the stream has failed", Exceptions.UNKNOWN);
+          context.exceptions.cluster("the stream has failed", Exceptions.UNKNOWN);
       try {
         end =
             connection.stream(
@@ -185,12 +185,12 @@ final class Watcher extends Feed {
     }
 
     private void read(Json message) {
-      long now = context.stalls().now();
+      long now = context.stalls.now();
       if (isOld()) {
-        throw context.exceptions().cluster("the stream is old", Exceptions.UNKNOWN);
+        throw context.exceptions.cluster("the stream is old", Exceptions.UNKNOWN);
       } else if (!message.is("has_quorum")) {
         cluster.applyModesWithoutQuorum(message);
-        leaveAt = Math.min(leaveAt, now + NO_QUORUM_LIMIT + context.pace().extraTime);
+        leaveAt = Math.min(leaveAt, now + NO_QUORUM_LIMIT + context.pace.extraTime);
         // Only a new stream would send these views again.
         if (now >= leaveAt || !complete || !message.list("views").isEmpty()) {
           throw connection.noQuorum();

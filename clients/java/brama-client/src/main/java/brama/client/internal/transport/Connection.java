@@ -298,7 +298,9 @@ public final class Connection {
     disconnect();
     boolean silent = isSilence(error);
     String text =
-        node.endpoint() + ": " + (silent ? "no answer in time" : network.redactor.describe(error));
+        node.endpoint()
+            + ": "
+            + (silent ? "no answer in time" : network.settings.redactor.describe(error));
     return network.exceptions.cluster(text, reason, 0, silent ? null : error);
   }
 
@@ -312,7 +314,9 @@ public final class Connection {
       problem =
           Json.of(
               "detail",
-              explains ? "HTTP status " + status + ": " + network.redactor.clean(text) : null);
+              explains
+                  ? "HTTP status " + status + ": " + network.settings.redactor.clean(text)
+                  : null);
     }
     String message = node.endpoint() + ": " + problem.text("detail", "HTTP status " + status);
     return network.exceptions.cluster(

@@ -5,7 +5,6 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Json;
 import brama.client.internal.base.Settings.Endpoint;
-import java.io.BufferedInputStream;
 import java.io.ByteArrayOutputStream;
 import java.io.EOFException;
 import java.io.IOException;
@@ -36,6 +35,11 @@ final class Http {
   private final InputStream in;
   private final OutputStream out;
 
+  // The bytes from `at` to `filled` have arrived, and are not read yet.
+  private final byte[] buffer = new byte[8192];
+  private int at;
+  private int filled;
+
   /** The bytes that are left of the body or chunk. Negative if the body ends with the socket. */
   private long left;
 
@@ -52,7 +56,7 @@ final class Http {
     this.endpoint = endpoint;
     socket = endpoint.tls() ? encrypt(raw, endpoint, tls.context()) : raw;
     socket.setSoTimeout(0);
-    in = new BufferedInputStream(socket.getInputStream());
+    in = socket.getInputStream();
     out = socket.getOutputStream();
   }
 
@@ -122,14 +126,23 @@ final class Http {
   /** Returns the body up to the byte {@code end}, or all of it for -1. Null after its end. */
   @Nullable String readUntil(int end) throws IOException {
     var text = new ByteArrayOutputStream();
-    int next = read();
-    for (; next >= 0 && next != end; next = read()) {
-      text.write(next);
+    while (hasMoreBody()) {
+      int start = at;
+      int limit = left < 0 ? filled : at + (int) Math.min(left, filled - at);
+      while (at < limit && (buffer[at] & 0xff) != end) {
+        at++;
+      }
+      text.write(buffer, start, at - start);
+      boolean found = at < limit;
+      at += found ? 1 : 0;
+      left -= left < 0 ? 0 : at - start;
       if (text.size() > MAX_MESSAGE) {
         throw new IOException("a message is too long");
+      } else if (found) {
+        return text.toString(UTF_8);
       }
     }
-    return next == end ? text.toString(UTF_8) : null;
+    return end < 0 ? text.toString(UTF_8) : null;
   }
 
   /** Returns whether the response is complete, and the node takes another request. */
@@ -142,7 +155,7 @@ final class Http {
     try {
       socket.setSoTimeout(1);
       try {
-        in.read();
+        fill();
       } finally {
         socket.setSoTimeout(0);
       }
@@ -152,7 +165,8 @@ final class Http {
     }
   }
 
-  private int read() throws IOException {
+  /** Waits until the buffer has a byte of the body. Returns false at its end. */
+  private boolean hasMoreBody() throws IOException {
     if (left == 0 && chunked) {
       String size = line();
       // The empty line is the end of the chunk before.
@@ -162,11 +176,10 @@ final class Http {
         keepsAlive = false; // after trailers
       }
     }
-    if (left <= 0) {
-      return left == 0 ? -1 : in.read();
+    if (left > 0) {
+      expectMore();
     }
-    left--;
-    return next();
+    return left != 0 && fill();
   }
 
   private String line() throws IOException {
@@ -180,10 +193,22 @@ final class Http {
   }
 
   private int next() throws IOException {
-    int next = in.read();
-    if (next < 0) {
+    expectMore();
+    return buffer[at++] & 0xff;
+  }
+
+  private void expectMore() throws IOException {
+    if (!fill()) {
       throw new EOFException("the connection was closed");
     }
-    return next;
+  }
+
+  /** Waits until the buffer has a byte. Returns false if the node has closed the connection. */
+  private boolean fill() throws IOException {
+    if (at == filled) {
+      filled = Math.max(in.read(buffer, 0, buffer.length), 0);
+      at = 0;
+    }
+    return at < filled;
   }
 }

@@ -5,7 +5,6 @@ import brama.client.internal.base.ClientStatus;
 import brama.client.internal.base.Exceptions;
 import brama.client.internal.base.Log;
 import brama.client.internal.base.Pace;
-import brama.client.internal.base.Redactor;
 import brama.client.internal.base.Settings;
 import brama.client.internal.base.Stalls;
 import brama.client.internal.base.Threads;
@@ -19,13 +18,13 @@ public final class Network {
   public final WarmUp warmUp = new WarmUp();
   public final Set<Connection> connections = ConcurrentHashMap.newKeySet();
   final Credentials credentials;
-  final Redactor redactor;
-  final Threads threads;
-  final Log log;
-  final Stalls stalls;
-  final ClientStatus status;
-  final Pace pace;
-  final Exceptions exceptions;
+  public final Settings settings;
+  public final Threads threads;
+  public final Log log;
+  public final Stalls stalls;
+  public final ClientStatus status;
+  public final Pace pace;
+  public final Exceptions exceptions;
 
   /** {@code onUnreachable} runs when the latest attempt on each node has failed. */
   public Network(
@@ -39,7 +38,7 @@ public final class Network {
       Runnable onUnreachable) {
     credentials = new Credentials(settings);
     nodes = new Nodes(settings.endpoints, onUnreachable);
-    redactor = settings.redactor;
+    this.settings = settings;
     this.threads = threads;
     this.log = log;
     this.stalls = stalls;

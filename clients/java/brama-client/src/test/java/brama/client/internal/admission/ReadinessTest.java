@@ -61,6 +61,9 @@ class ReadinessTest {
     public void reportWithin(long limit) {}
 
     @Override
+    public void tickSoon(CircuitName circuit) {}
+
+    @Override
     public void register(CircuitName circuit) {
       requests.add("register");
     }
@@ -226,7 +229,14 @@ class ReadinessTest {
       var status = new ClientStatus(false, parts.log);
       gate =
           new Gate(
-              new GateContext(parts.settings, parts.log, parts.stalls, status, parts.pace, session),
+              new GateContext(
+                  parts.settings,
+                  parts.log,
+                  parts.stalls,
+                  parts.gateContext.alarms,
+                  status,
+                  parts.pace,
+                  session),
               new CircuitName("", "pay"));
       gate.feed = session;
     }

@@ -28,8 +28,10 @@ final class ClientErrorsTest {
     return new Chain(0, List.of(), sqlstate, false, List.of(types), number, false, false, null);
   }
 
+  /** Returns the text that replaces the message, or null if the message stays. */
   private static String textOf(Chain... chains) {
-    return ClientErrors.textOf(new Exception(), new Facts(List.of(chains), null));
+    String text = ClientErrors.textOf("message", false, new Facts(List.of(chains), null));
+    return text.equals("message") ? null : text;
   }
 
   @Test

@@ -5,6 +5,7 @@ import static brama.client.internal.base.Clock.SECOND;
 import brama.client.CircuitName;
 import brama.client.Snapshot;
 import brama.client.internal.admission.rejection.RejectionLog;
+import brama.client.internal.base.Alarms;
 import brama.client.internal.base.ClientStatus;
 import brama.client.internal.base.Clock;
 import brama.client.internal.base.Log;
@@ -16,7 +17,7 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
 /** What the gates of one client share. Its background threads write the volatile fields. */
-public final class GateContext {
+public class GateContext {
   /** Is told of the changes in a standalone client, under the lock of the gate. */
   public interface Subscriber {
     void offer(CircuitName name, Snapshot before, Snapshot after);
@@ -29,6 +30,7 @@ public final class GateContext {
   public final Log log;
 
   public final Stalls stalls;
+  public final Alarms alarms;
 
   public final ClientStatus status;
 
@@ -49,10 +51,17 @@ public final class GateContext {
   public volatile long noQuorumAt = -Clock.NEVER;
 
   public GateContext(
-      Settings settings, Log log, Stalls stalls, ClientStatus status, Pace pace, Uplink uplink) {
+      Settings settings,
+      Log log,
+      Stalls stalls,
+      Alarms alarms,
+      ClientStatus status,
+      Pace pace,
+      Uplink uplink) {
     this.settings = settings;
     this.log = log;
     this.stalls = stalls;
+    this.alarms = alarms;
     this.status = status;
     this.pace = pace;
     this.uplink = uplink;

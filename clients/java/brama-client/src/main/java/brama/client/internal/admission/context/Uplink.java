@@ -19,6 +19,9 @@ public interface Uplink {
   /** Makes the next regular report due within this time. */
   void reportWithin(long limit);
 
+  /** Includes the gate in the next tick of the client's timer. */
+  void tickSoon(CircuitName circuit);
+
   void register(CircuitName circuit);
 
   /** Asks for the permit of a probe. {@link Permits} gets the answer. */

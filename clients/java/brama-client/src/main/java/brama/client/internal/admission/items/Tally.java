@@ -19,8 +19,7 @@ public final class Tally {
     FAILURES,
     SUCCESSES,
     SLOW,
-    IGNORED,
-    REJECTED
+    IGNORED
   }
 
   private static final int MAX_CLASSES = 16;
@@ -78,7 +77,6 @@ public final class Tally {
         extendOrder(2, count);
       }
       case IGNORED -> ignored += count;
-      case REJECTED -> rejected += count;
     }
   }
 
@@ -93,14 +91,16 @@ public final class Tally {
   }
 
   Json summary() {
-    return withoutZeros(
-        Json.of("successes", successes, "failures", failures, "slow", slow)
-            .put("ignored", ignored)
-            .put("rejected", rejected)
-            .put("leading_successes", leadingSuccesses)
-            .put("leading_failures", leadingFailures)
-            .put("longest_failures", longestFailures)
-            .put("trailing_failures", trailingFailures));
+    return Json.of()
+        .count("successes", successes)
+        .count("failures", failures)
+        .count("slow", slow)
+        .count("ignored", ignored)
+        .count("rejected", rejected)
+        .count("leading_successes", leadingSuccesses)
+        .count("leading_failures", leadingFailures)
+        .count("longest_failures", longestFailures)
+        .count("trailing_failures", trailingFailures);
   }
 
   /** Returns the fields of an item. The order describes {@code sample} if there is one. */
@@ -109,8 +109,8 @@ public final class Tally {
     classes.forEach((name, count) -> counts.put(name, count[0]));
     Json json = Json.of("summary", summary(), "classes", classes.isEmpty() ? null : counts);
     if (sample != null) {
-      Json calls = Json.of("calls", sample.calls(), "failures", sample.failures);
-      json.put("sample", withoutZeros(calls.put("slow", sample.slow)));
+      Json calls = Json.of().count("calls", sample.calls()).count("failures", sample.failures);
+      json.put("sample", calls.count("slow", sample.slow));
     }
     return json.put("order", withOrder ? requireNonNullElse(sample, this).order() : null);
   }
@@ -137,10 +137,5 @@ public final class Tally {
       earlierRuns.add(run);
     }
     run = (run % 4 == code ? run : code) + 4 * count;
-  }
-
-  private static Json withoutZeros(Json counts) {
-    counts.map().values().removeIf(count -> count.equals(0L));
-    return counts;
   }
 }

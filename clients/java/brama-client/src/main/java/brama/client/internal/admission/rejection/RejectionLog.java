@@ -10,7 +10,6 @@ import brama.client.internal.outcome.Cause;
 import java.lang.System.Logger.Level;
 import java.util.LinkedHashSet;
 import java.util.Set;
-import java.util.concurrent.locks.ReentrantLock;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -68,7 +67,6 @@ public final class RejectionLog {
   }
 
   private final Log log;
-  private final ReentrantLock lock = new ReentrantLock();
 
   /** The circuits that have changed, but whose line may not be written yet. */
   private final Set<Entry> waiting = new LinkedHashSet<>();
@@ -90,29 +88,21 @@ public final class RejectionLog {
     if (cause == entry.cause && explanation.equals(entry.explanation)) {
       return;
     }
-    lock.lock();
-    try {
+    synchronized (this) {
       entry.cause = cause;
       entry.explanation = explanation;
       beginPeriod(now);
       if (!update(entry, now)) {
         waiting.add(entry);
       }
-    } finally {
-      lock.unlock();
     }
   }
 
   /** Writes the lines that had to wait. */
-  public void tick(long now) {
-    lock.lock();
-    try {
-      if (moreRejecting + moreAdmitting > 0 || !waiting.isEmpty()) {
-        beginPeriod(now);
-        waiting.removeIf(entry -> update(entry, now));
-      }
-    } finally {
-      lock.unlock();
+  public synchronized void tick(long now) {
+    if (moreRejecting + moreAdmitting > 0 || !waiting.isEmpty()) {
+      beginPeriod(now);
+      waiting.removeIf(entry -> update(entry, now));
     }
   }
 

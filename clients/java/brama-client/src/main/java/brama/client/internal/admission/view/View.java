@@ -131,13 +131,16 @@ public final class View implements ClassRules {
   /** Whether the view limits the running calls. */
   public final boolean limited;
 
+  /** Whether the cluster admits only a part of the calls. */
+  public final boolean sheds;
+
   /** Whether the circuit is in a stop. */
   public final boolean down;
 
   /** Whether the node wants the first item of a stream as a success. */
   public final boolean firstItems;
 
-  /** The fraction of the calls that is admitted during shedding, or -1 without shedding. */
+  /** The fraction of the calls that is admitted during shedding. */
   private final double shedShare;
 
   /** When the ramp has begun. It lasts for {@link #rampTime}, which is 0 without a ramp. */
@@ -159,7 +162,8 @@ public final class View implements ClassRules {
         json.has("mode") ? now + Clock.millis(json.object("mode"), "remaining_ms", NEVER) : 0;
     slow = Clock.millis(json, "slow_ms", 0);
     holdAfter = limit(json, "hold_after");
-    shedShare = json.has("shedding") ? json.object("shedding").number("share", 0) : -1;
+    sheds = json.has("shedding");
+    shedShare = json.object("shedding").number("share", 0);
     limited = json.has("limit");
     down = json.object("rejection").is("down");
     firstItems = json.object("report").is("first_items");
@@ -240,7 +244,7 @@ public final class View implements ClassRules {
 
   /** Returns the fraction of the calls that shedding or a ramp admits, or 1 without either. */
   public double admittedShare(long now) {
-    if (shedShare >= 0) {
+    if (sheds) {
       return shedShare;
     }
     return now >= rampUntil() || rampTime == 0
