@@ -12,9 +12,10 @@ use brama_policy_file::{Source, Written};
 use brama_proto::convert::has_months;
 pub(crate) use brama_proto::convert::{parse_mode, parse_state};
 use brama_proto::v1;
+use brama_proto::v1::consistency::Level;
 use clap::{Args, ValueEnum};
 
-use crate::exit::{CommandError, ExitCode};
+use crate::exit::CommandError;
 use crate::unicode;
 
 /// The name of a circuit: an identifier and an optional scope.
@@ -100,35 +101,24 @@ impl OptionalNameArg {
     }
 }
 
-/// How up to date a response must be.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum ConsistencyArg {
-    Linearizable,
-    Local,
-    AtLeast(u64),
-}
+/// A response that contains all acknowledged changes.
+pub(crate) const LINEARIZABLE: v1::Consistency = consistency(Level::Linearizable(true));
+/// A response from the state of the node that gets the request.
+pub(crate) const LOCAL: v1::Consistency = consistency(Level::Local(true));
 
-impl ConsistencyArg {
-    pub(crate) fn to_proto(self) -> v1::Consistency {
-        use v1::consistency::Level;
-        let level = match self {
-            Self::Linearizable => Level::Linearizable(true),
-            Self::Local => Level::Local(true),
-            Self::AtLeast(revision) => Level::AtLeast(revision),
-        };
-        v1::Consistency { level: Some(level) }
-    }
+const fn consistency(level: Level) -> v1::Consistency {
+    v1::Consistency { level: Some(level) }
 }
 
 /// Parses `linearizable`, `local` or `at-least=REVISION`.
-pub(crate) fn parse_consistency(text: &str) -> Result<ConsistencyArg, String> {
+pub(crate) fn parse_consistency(text: &str) -> Result<v1::Consistency, String> {
     match text {
-        "linearizable" => Ok(ConsistencyArg::Linearizable),
-        "local" => Ok(ConsistencyArg::Local),
+        "linearizable" => Ok(LINEARIZABLE),
+        "local" => Ok(LOCAL),
         _ => text
             .strip_prefix("at-least=")
             .and_then(|revision| revision.parse().ok())
-            .map(ConsistencyArg::AtLeast)
+            .map(|revision| consistency(Level::AtLeast(revision)))
             .ok_or_else(|| "expected linearizable, local or at-least=REVISION".to_owned()),
     }
 }
@@ -199,12 +189,8 @@ pub(crate) struct PermitId(pub(crate) Vec<u8>);
 
 /// Returns a field that responses of this version always have.
 pub(crate) fn require_field<T>(field: Option<T>, name: &str) -> Result<T, CommandError> {
-    field.ok_or_else(|| {
-        CommandError::new(
-            ExitCode::General,
-            format!("the response lacks the field {name}; does the node run another version?"),
-        )
-    })
+    let missing = || format!("the response lacks the field {name}; does the node run another version?");
+    field.ok_or_else(|| CommandError::general(missing()))
 }
 
 /// What decides about the calls through a circuit.

@@ -34,7 +34,7 @@ mod webhooks;
 
 use clap::Subcommand;
 
-use crate::exit::{CommandError, CommandResult, ExitCode};
+use crate::exit::{CommandError, CommandResult};
 
 #[derive(Subcommand, Debug)]
 pub(crate) enum ClientCommand {
@@ -121,9 +121,7 @@ pub(crate) fn run(command: ClientCommand) -> CommandResult {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .map_err(|error| {
-            CommandError::new(ExitCode::General, format!("cannot start the runtime: {error}"))
-        })?;
+        .map_err(|error| CommandError::general(format!("cannot start the runtime: {error}")))?;
     runtime.block_on(async {
         match command {
             ClientCommand::Register(args) => circuits::register(args).await,

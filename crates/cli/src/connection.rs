@@ -31,7 +31,9 @@ use self::errors::EndpointError;
 use self::features::Feature;
 use self::security::SecurityArgs;
 use crate::args;
-use crate::exit::CommandError;
+use crate::exit::{CommandError, CommandResult};
+use crate::output::json::{Named, print_json};
+use crate::output::outln;
 
 /// A node on the same continent connects in much less.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -101,6 +103,15 @@ impl NodeError {
 }
 
 impl Connection {
+    /// Prints the response with `--json`, and otherwise the text.
+    pub(crate) fn print(&self, response: &impl Named, text: impl std::fmt::Display) -> CommandResult {
+        if self.json {
+            print_json(response)
+        } else {
+            outln!("{text}")
+        }
+    }
+
     /// Sends a request and returns the first response.
     pub(crate) async fn call<Q: Rpc + 'static>(&self, message: Q) -> Result<Q::Response, CommandError> {
         self.call_as(message.idempotency(), message).await

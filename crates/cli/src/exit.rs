@@ -58,8 +58,17 @@ impl CommandError {
         }
     }
 
+    pub(crate) fn general(message: impl Into<String>) -> Self {
+        Self::new(ExitCode::General, message)
+    }
+
     pub(crate) fn usage(message: impl Into<String>) -> Self {
         Self::new(ExitCode::Usage, message)
+    }
+
+    /// A usage error with the text of another error.
+    pub(crate) fn invalid(error: impl ToString) -> Self {
+        Self::usage(error.to_string())
     }
 
     /// An error without a message.
@@ -84,16 +93,17 @@ impl From<io::Error> for CommandError {
             // As in `brama events | head -1`.
             return Self::silent(ExitCode::OutputClosed);
         }
-        Self::new(
-            ExitCode::General,
-            format!("cannot write to standard output: {error}"),
-        )
+        Self::general(format!("cannot write to standard output: {error}"))
     }
 }
 
 /// Writes a line to standard error, with invisible characters escaped. Errors are ignored.
 pub(crate) fn eprint_line(line: &str) {
     let _ = writeln!(io::stderr(), "{}", unicode::escape_message(line));
+}
+
+pub(crate) fn warn(text: &str) {
+    eprint_line(&format!("warning: {text}"));
 }
 
 /// The text of an error and of its causes, without repetitions.

@@ -18,16 +18,34 @@ use crate::exit::{CommandResult, eprint_line};
 use crate::unicode;
 use crate::wrapping::terminal_width;
 
+/// Like `println!`, but an error of standard output becomes the error of the command.
+macro_rules! outln {
+    () => {
+        $crate::output::print_lines([""])
+    };
+    ($($argument:tt)+) => {
+        $crate::output::print_lines([format!($($argument)+)])
+    };
+}
+
+pub(crate) use outln;
+
+pub(crate) fn print_lines(lines: impl IntoIterator<Item = impl std::fmt::Display>) -> CommandResult {
+    let mut stdout = std::io::stdout().lock();
+    Ok(lines
+        .into_iter()
+        .try_for_each(|line| writeln!(stdout, "{line}"))?)
+}
+
 pub(crate) fn print_circuit(
     prefix: &str,
     circuit: &v1::Circuit,
     header: Option<&v1::ResponseHeader>,
 ) -> CommandResult {
-    Ok(writeln!(
-        std::io::stdout(),
+    outln!(
         "{prefix}{}",
         format::circuit_state(circuit, format::cluster_time(header))
-    )?)
+    )
 }
 
 /// Warns if the node of a response does not know the present.
@@ -44,13 +62,12 @@ pub(crate) fn warn_if_outdated(header: Option<&v1::ResponseHeader>) {
 const LABEL_WIDTH: usize = 21;
 
 /// Prints each option, and where its value comes from, unless it is built in.
-pub(crate) fn print_policy(out: &mut impl Write, policy: &v1::EffectivePolicy) -> CommandResult {
-    print_policy_with_origins(out, policy, &[])
+pub(crate) fn print_policy(policy: &v1::EffectivePolicy) -> CommandResult {
+    print_policy_with_origins(policy, &[])
 }
 
 /// As [`print_policy`], with the layer of each value and what it hides.
 pub(crate) fn print_policy_with_origins(
-    out: &mut impl Write,
     policy: &v1::EffectivePolicy,
     origins: &[v1::OptionOrigin],
 ) -> CommandResult {
@@ -58,34 +75,28 @@ pub(crate) fn print_policy_with_origins(
     let longest = options.iter().map(|(option, _)| option.len()).max();
     let width = longest.unwrap_or_default().max(LABEL_WIDTH);
     if let Some(profile) = &policy.profile {
-        print_line(out, width, "profile", &unicode::escape_name(profile), "")?;
+        print_line(width, "profile", &unicode::escape_name(profile), "")?;
     }
     for (option, value) in options {
         match origins.iter().any(|origin| origin.option == option) {
-            true => print_line(
-                out,
-                width,
-                option,
-                &format::with_origin(&value, option, origins),
-                "",
-            )?,
-            false => print_line(out, width, option, &value, &format::origin(policy, option))?,
+            true => print_line(width, option, &format::with_origin(&value, option, origins), "")?,
+            false => print_line(width, option, &value, &format::origin(policy, option))?,
         }
     }
     if policy.revision > 0 {
-        print_line(out, width, "policy_revision", &policy.revision.to_string(), "")?;
+        print_line(width, "policy_revision", &policy.revision.to_string(), "")?;
     }
     policy_notes::warn(&policy.warnings);
     Ok(())
 }
 
-pub(crate) fn print_field(out: &mut impl Write, label: &str, value: &str) -> CommandResult {
-    print_line(out, LABEL_WIDTH, label, value, "")
+pub(crate) fn print_field(label: &str, value: &str) -> CommandResult {
+    print_line(LABEL_WIDTH, label, value, "")
 }
 
-fn print_line(out: &mut impl Write, width: usize, label: &str, value: &str, note: &str) -> CommandResult {
+fn print_line(width: usize, label: &str, value: &str, note: &str) -> CommandResult {
     let line = format!("  {label:<width$} {value} {note}");
-    Ok(writeln!(out, "{}", line.trim_end())?)
+    outln!("{}", line.trim_end())
 }
 
 pub(crate) fn print_table<const N: usize>(
@@ -94,8 +105,7 @@ pub(crate) fn print_table<const N: usize>(
 ) -> CommandResult {
     let mut table = format::table(header);
     table.add_rows(rows);
-    let mut out = std::io::stdout().lock();
-    Ok(format::table_lines(&table).try_for_each(|line| writeln!(out, "{line}"))?)
+    print_lines(format::table_lines(&table))
 }
 
 /// A table of circuits. A terminal gets the [rows](circuit_rows) of `top`. Other readers get one
@@ -168,9 +178,7 @@ impl CircuitTable {
     pub(crate) fn print(self) -> CommandResult {
         if let Some(width) = terminal_width() {
             let (columns, lines) = circuit_rows::lines(&self.terminal_rows, Some(width));
-            let mut out = std::io::stdout().lock();
-            let mut lines = columns.iter().chain(lines.iter().map(|line| &line.text));
-            return Ok(lines.try_for_each(|line| writeln!(out, "{line}"))?);
+            return print_lines(columns.iter().chain(lines.iter().map(|line| &line.text)));
         }
         let columns = [
             "SCOPE",
@@ -188,14 +196,12 @@ impl CircuitTable {
             "MODE" => self.has_modes,
             _ => true,
         };
-        let mut out = BufWriter::new(std::io::stdout().lock());
-        for line in self
-            .rows
-            .lines(columns.map(|column| is_shown(column).then_some(column)))
-        {
-            writeln!(out, "{line}")?;
+        let mut buffer = BufWriter::new(std::io::stdout().lock());
+        let header = columns.map(|column| is_shown(column).then_some(column));
+        for line in self.rows.lines(header) {
+            writeln!(buffer, "{line}")?;
         }
-        Ok(out.flush()?)
+        Ok(buffer.flush()?)
     }
 }
 

@@ -1,18 +1,17 @@
 //! The commands `available` and `acquire`: may a call be made now?
 
-use std::io::Write;
 use std::time::Duration;
 
 use brama_core::status::condition::Condition;
 use brama_proto::{convert, v1};
 use clap::Args;
 
-use crate::args::{ConsistencyArg, NameArg, parse_consistency, shell_args_with};
+use crate::args::{NameArg, parse_consistency, shell_args_with};
 use crate::connection::Connection;
 use crate::exit::{CommandError, CommandResult, ExitCode};
 use crate::lookup::names;
-use crate::output::format;
 use crate::output::json::print_json;
+use crate::output::{format, outln};
 use crate::unicode;
 
 /// `brama available ..`
@@ -22,7 +21,7 @@ pub(crate) struct Available {
     name: NameArg,
     /// How up to date the response must be: local (default), linearizable, or at-least=REVISION
     #[arg(long, value_name = "LEVEL", value_parser = parse_consistency)]
-    consistency: Option<ConsistencyArg>,
+    consistency: Option<v1::Consistency>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -40,7 +39,7 @@ pub(crate) async fn available(args: Available) -> CommandResult {
     let read = async |name| {
         let request = v1::AvailableRequest {
             name: Some(name),
-            consistency: args.consistency.map(ConsistencyArg::to_proto),
+            consistency: args.consistency,
         };
         args.connection.call(request).await
     };
@@ -68,13 +67,9 @@ pub(crate) async fn available(args: Available) -> CommandResult {
         if let Some(condition) = condition {
             text += &format!("\ncondition: {}", condition.name());
         }
-        writeln!(std::io::stdout(), "{text}")?;
+        outln!("{text}")?;
     }
-    if response.available {
-        Ok(())
-    } else {
-        Err(CommandError::silent(ExitCode::Rejected))
-    }
+    exit_code(response.available)
 }
 
 pub(crate) async fn acquire(args: Acquire) -> CommandResult {
@@ -89,37 +84,35 @@ pub(crate) async fn acquire(args: Acquire) -> CommandResult {
     if args.connection.json {
         print_json(&response)?;
     } else {
-        let mut out = std::io::stdout().lock();
         let (state, reason) = (response.state(), response.reason.as_deref());
         if !response.admitted {
             let line = describe_rejection("rejected", format::state(state), response.retry_after_ms, reason);
-            writeln!(out, "{line}")?;
+            outln!("{line}")?;
         } else if response.permit_id.is_empty() {
-            writeln!(
-                out,
+            outln!(
                 "admitted: {}, generation {}",
                 format::state(state),
                 response.generation
             )?;
         } else {
             let permit = hex::encode(&response.permit_id);
-            let validity = response.permit_expires_at.as_ref().map(|at| {
-                format::duration(format::remaining(
-                    at,
-                    format::cluster_time(response.header.as_ref()),
-                ))
-            });
+            let now = format::cluster_time(response.header.as_ref());
+            let validity = response
+                .permit_expires_at
+                .map(|at| format::duration(format::remaining(&at, now)));
             let validity = validity.map_or_else(String::new, |time| format!(" within {time}"));
-            writeln!(out, "admitted as a probe; report the result{validity}:")?;
+            outln!("admitted as a probe; report the result{validity}:")?;
             let options = format!(" --generation {} --permit {permit}", response.generation);
-            writeln!(out, "  brama success {}", shell_args_with(&name, &options))?;
+            outln!("  brama success {}", shell_args_with(&name, &options))?;
         }
     }
-    if response.admitted {
-        Ok(())
-    } else {
-        Err(CommandError::silent(ExitCode::Rejected))
-    }
+    exit_code(response.admitted)
+}
+
+fn exit_code(is_allowed: bool) -> CommandResult {
+    is_allowed
+        .then_some(())
+        .ok_or(CommandError::silent(ExitCode::Rejected))
 }
 
 /// For example "rejected: open, retry in 6.8s (connection refused)".

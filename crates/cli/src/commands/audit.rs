@@ -1,6 +1,5 @@
 //! The command `audit`: who changed what.
 
-use std::io::Write;
 use std::time::Instant;
 
 use brama_proto::v1;
@@ -9,9 +8,9 @@ use clap::Args;
 use crate::args::period::PeriodArgs;
 use crate::connection::Connection;
 use crate::exit::{CommandError, CommandResult, eprint_line};
-use crate::output::event_line;
 use crate::output::format::event_time;
 use crate::output::json::print_json_lines;
+use crate::output::{event_line, print_lines};
 
 const PAGE_EVENTS: u32 = 10_000;
 const MAX_SINCE_MS: u64 = 366 * 24 * 3600 * 1000;
@@ -47,8 +46,7 @@ pub(crate) async fn audit(args: Audit) -> CommandResult {
     if events.peek().is_none() {
         eprint_line("no changes in this period");
     }
-    let mut out = std::io::stdout().lock();
-    Ok(events.try_for_each(|event| writeln!(out, "{}", event_line::event(event)))?)
+    print_lines(events.map(event_line::event))
 }
 
 /// All pages, the newest first.

@@ -1,7 +1,5 @@
 //! Bulk commands: with `--select` instead of a name, a command changes all circuits that match.
 
-use std::io::Write;
-
 use brama_proto::v1;
 use clap::{ArgGroup, Args};
 use hex::FromHex as _;
@@ -14,7 +12,7 @@ use crate::connection::Connection;
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 use crate::lookup::names;
 use crate::output::json::print_json;
-use crate::output::{CircuitTable, format, policy_notes};
+use crate::output::{CircuitTable, format, outln, policy_notes};
 
 /// Circuits in one response of a dry run.
 const PAGE_SIZE: u32 = 500;
@@ -132,7 +130,7 @@ impl Selection {
         };
         let result = self.send(connection, command, caller).await?;
         if !connection.json {
-            writeln!(std::io::stdout(), "{}", result.text(self.dry_run))?;
+            outln!("{}", result.text(self.dry_run))?;
         }
         if result.changed > 0 && !self.dry_run {
             if let Some(when) = resumption.filter(|_| !connection.json) {
@@ -165,7 +163,7 @@ impl Selection {
         let result = self.send(connection, command, caller).await?;
         if !connection.json {
             let verbs = ["removed", "would be removed", "skipped", "would be skipped"];
-            writeln!(std::io::stdout(), "{}", result.text_with(verbs, self.dry_run))?;
+            outln!("{}", result.text_with(verbs, self.dry_run))?;
         }
         if result.refused > 0 {
             eprint_line(
@@ -366,8 +364,7 @@ impl BulkResult {
         }
         let circuits = format::count(refused, "circuit");
         let text = format!("the new options do not fit the other options of {circuits}");
-        Err(CommandError::new(ExitCode::General, text)
-            .with_hint("`brama configure NAME` with the same options says why"))
+        Err(CommandError::general(text).with_hint("`brama configure NAME` with the same options says why"))
     }
 }
 

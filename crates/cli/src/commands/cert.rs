@@ -10,7 +10,8 @@ use brama_tls::Identity;
 use brama_tls::issue::{self, Authority, IssueError, Issued, Names};
 use clap::{Args, Subcommand};
 
-use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
+use crate::exit::{CommandError, CommandResult, ExitCode, warn};
+use crate::output::outln;
 
 /// Keys can be read only by their owner.
 const SECRET: u32 = 0o600;
@@ -95,7 +96,7 @@ pub(crate) fn run(command: CertCommand) -> CommandResult {
     let (name, issued, output) = match command {
         CertCommand::Ca(args) => (
             "ca".to_owned(),
-            issue::ca(args.days).map_err(refused)?,
+            issue::ca(args.days).map_err(CommandError::invalid)?,
             args.output,
         ),
         CertCommand::Node(args) => {
@@ -138,7 +139,7 @@ pub(crate) fn run(command: CertCommand) -> CommandResult {
         certificate.display(),
         key.display()
     );
-    Ok(writeln!(std::io::stdout(), "{text}")?)
+    outln!("{text}")
 }
 
 /// The names of clusters and clients are parts of a URI.
@@ -166,10 +167,6 @@ fn warn_of_browsers(hosts: &[String], old_hosts: &[String], days: u32) {
             "macOS and iOS refuse certificates that are valid for more than {MAX_DAYS_OF_APPLE} days"
         ));
     }
-}
-
-fn warn(text: &str) {
-    eprint_line(&format!("warning: {text}"));
 }
 
 impl OutputArgs {
@@ -206,7 +203,7 @@ impl SigningArgs {
                 }
                 Ok(_) => {}
             }
-            return issue::signed_by(&ca, identity, hosts, self.days).map_err(refused);
+            return issue::signed_by(&ca, identity, hosts, self.days).map_err(CommandError::invalid);
         }
         // The name of a CA of `brama cert ca` follows from its key.
         let missing = format!("found no certificate of the CA with the key {path}");
@@ -214,7 +211,7 @@ impl SigningArgs {
             IssueError::CaKey | IssueError::OtherCa => {
                 CommandError::usage(&missing).with_hint("--ca-cert names it")
             }
-            other => refused(other),
+            other => CommandError::invalid(other),
         })?;
         warn(&format!(
             "{missing}: unless `brama` has created this CA, repeat the command with --ca-cert"
@@ -246,10 +243,6 @@ impl SigningArgs {
         ];
         Ok(others.iter().find_map(|path| read(path).ok()))
     }
-}
-
-pub(crate) fn refused(error: IssueError) -> CommandError {
-    CommandError::usage(error.to_string())
 }
 
 /// Creates a directory and its parents.
@@ -301,8 +294,5 @@ pub(crate) fn write_file(path: &Path, text: &str, is_secret: bool, replace: bool
 }
 
 fn failed(path: &Path, error: &std::io::Error) -> CommandError {
-    CommandError::new(
-        ExitCode::General,
-        format!("cannot write {}: {error}", path.display()),
-    )
+    CommandError::general(format!("cannot write {}: {error}", path.display()))
 }

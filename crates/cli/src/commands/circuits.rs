@@ -1,7 +1,5 @@
 //! The commands that register, remove, configure, open and close circuits.
 
-use std::io::Write;
-
 use brama_core::FeatureLevel;
 use brama_core::policy::spec::OPTIONS;
 use brama_proto::{VOCABULARY, convert, v1};
@@ -13,15 +11,15 @@ use super::{class_rules, limits};
 use crate::args::caller::{CallerArgs, origin};
 use crate::args::policy_flags::PolicyArgs;
 use crate::args::{
-    ConsistencyArg, NameArg, OptionalNameArg, parse_consistency, parse_expiry, parse_key_value,
-    parse_milliseconds, require_field, shell_args,
+    NameArg, OptionalNameArg, parse_consistency, parse_expiry, parse_key_value, parse_milliseconds,
+    require_field, shell_args,
 };
 use crate::connection::Connection;
 use crate::exit::{CommandError, CommandResult, eprint_line};
 use crate::lookup::names;
 use crate::output::json::print_json;
 use crate::output::{
-    format, policy_notes, print_circuit, print_field, print_policy, print_policy_with_origins,
+    format, outln, policy_notes, print_circuit, print_field, print_policy, print_policy_with_origins,
 };
 use crate::unicode;
 
@@ -121,7 +119,7 @@ pub(crate) struct ShowPolicy {
     name: OptionalNameArg,
     /// How up to date the response must be: linearizable (default), local, or at-least=REVISION
     #[arg(long, value_name = "LEVEL", value_parser = parse_consistency)]
-    consistency: Option<ConsistencyArg>,
+    consistency: Option<v1::Consistency>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -246,19 +244,13 @@ pub(crate) async fn unregister(args: Unregister) -> CommandResult {
         origin: origin(),
     };
     let response = args.connection.call(request).await?;
-    if args.connection.json {
-        return print_json(&response);
-    }
     let done = if response.existed {
         "was removed"
     } else {
         "was not registered"
     };
-    Ok(writeln!(
-        std::io::stdout(),
-        "{} {done}",
-        format::circuit_name(Some(&name))
-    )?)
+    let name = format::circuit_name(Some(&name));
+    args.connection.print(&response, format!("{name} {done}"))
 }
 
 /// The options that the cluster has. It refuses the names of the others.
@@ -321,14 +313,13 @@ pub(crate) async fn configure(args: Configure) -> CommandResult {
     }
     let policy = require_field(response.policy.as_ref(), "policy")?;
     let done = if response.changed { "changed" } else { "unchanged" };
-    let mut out = std::io::stdout().lock();
-    writeln!(out, "{}, {done}:", format::circuit_name(request.name.as_ref()))?;
-    print_policy(&mut out, policy)
+    outln!("{}, {done}:", format::circuit_name(request.name.as_ref()))?;
+    print_policy(policy)
 }
 
 pub(crate) async fn policy(args: ShowPolicy) -> CommandResult {
     let read = async |name| {
-        let consistency = args.consistency.map(ConsistencyArg::to_proto);
+        let consistency = args.consistency;
         args.connection
             .call(v1::GetConfigRequest { name, consistency })
             .await
@@ -357,23 +348,18 @@ pub(crate) async fn policy(args: ShowPolicy) -> CommandResult {
         .call(v1::ClusterStatusRequest {})
         .await
         .unwrap_or_default();
-    let mut out = std::io::stdout().lock();
-    writeln!(out, "{}:", format::circuit_name(name.as_ref()))?;
-    print_policy_with_origins(&mut out, policy, &response.origins)?;
+    outln!("{}:", format::circuit_name(name.as_ref()))?;
+    print_policy_with_origins(policy, &response.origins)?;
     if let Some(periods) = format::open_periods(policy, FeatureLevel::from_number(node.feature_level)) {
-        print_field(&mut out, "open_periods", periods)?;
+        print_field("open_periods", periods)?;
     }
     for (option, value) in
         format::global_options(convert::global_options(response.global.unwrap_or_default()))
     {
-        print_field(
-            &mut out,
-            option,
-            &format::with_origin(&value, option, &response.origins),
-        )?;
+        print_field(option, &format::with_origin(&value, option, &response.origins))?;
     }
     if let Some(owner) = &response.owner {
-        print_field(&mut out, "file_owner", &unicode::escape_name(owner))?;
+        print_field("file_owner", &unicode::escape_name(owner))?;
     }
     if let Some(service) = &response.service {
         let service = if service.is_empty() {
@@ -381,10 +367,10 @@ pub(crate) async fn policy(args: ShowPolicy) -> CommandResult {
         } else {
             service
         };
-        print_field(&mut out, "follows_deployment", &unicode::escape_name(service))?;
+        print_field("follows_deployment", &unicode::escape_name(service))?;
     }
     if let Some(limits) = &response.limits {
-        limits::print(&mut out, limits)?;
+        limits::print(limits)?;
     }
     Ok(())
 }

@@ -78,7 +78,7 @@ async fn effective(
     };
     let response = connection.call(request).await?;
     let policy = convert::effective_policy(require_field(response.policy.as_ref(), "policy")?.clone());
-    let policy = policy.map_err(|refusal| CommandError::usage(refusal.to_string()))?;
+    let policy = policy.map_err(CommandError::invalid)?;
     Ok(policy.classes)
 }
 

@@ -1,7 +1,6 @@
 //! The commands of `brama cluster`: status, membership, leadership, limits and upgrades.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 
 use brama_proto::v1;
 use clap::{Args, Subcommand};
@@ -10,9 +9,9 @@ use futures::future::join_all;
 use super::limits;
 use crate::connection::errors::EndpointError;
 use crate::connection::{Connection, is_current};
-use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
-use crate::output::format;
+use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line, warn};
 use crate::output::json::print_json;
+use crate::output::{format, outln, print_lines};
 use crate::unicode;
 
 /// `brama cluster ..`
@@ -77,60 +76,32 @@ pub(crate) async fn run(command: Cluster) -> CommandResult {
                 peer_address: args.peer_address,
                 client_address: args.client_address,
             };
-            let response = args.connection.call(request).await?;
-            print_membership(&args.connection, &response)
+            print_membership(&args.connection, &args.connection.call(request).await?)
         }
-        Cluster::Promote(args) => {
-            let request = v1::PromoteRequest {
-                node_id: args.node_id,
-            };
-            let response = args.connection.call(request).await?;
-            print_membership(&args.connection, &response)
-        }
-        Cluster::Remove(args) => {
-            let request = v1::RemoveRequest {
-                node_id: args.node_id,
-            };
-            let response = args.connection.call(request).await?;
-            print_membership(&args.connection, &response)
-        }
-        Cluster::TransferLeader(args) => {
-            let request = v1::TransferLeaderRequest {
-                node_id: args.node_id,
-            };
-            let response = args.connection.call(request).await?;
-            if args.connection.json {
-                return print_json(&response);
-            }
-            Ok(writeln!(
-                std::io::stdout(),
-                "node {} is the leader",
-                response.leader_id
-            )?)
+        Cluster::Promote(Member { node_id, connection }) => print_membership(
+            &connection,
+            &connection.call(v1::PromoteRequest { node_id }).await?,
+        ),
+        Cluster::Remove(Member { node_id, connection }) => print_membership(
+            &connection,
+            &connection.call(v1::RemoveRequest { node_id }).await?,
+        ),
+        Cluster::TransferLeader(TransferLeader { node_id, connection }) => {
+            let response = connection.call(v1::TransferLeaderRequest { node_id }).await?;
+            connection.print(&response, format!("node {} is the leader", response.leader_id))
         }
         Cluster::Upgrade(connection) => {
-            let request = v1::UpgradeRequest {};
-            let response = connection.call(request).await?;
-            if connection.json {
-                return print_json(&response);
-            }
+            let response = connection.call(v1::UpgradeRequest {}).await?;
             let level = response.feature_level;
-            Ok(writeln!(
-                std::io::stdout(),
-                "the cluster has feature level {level}"
-            )?)
+            connection.print(&response, format!("the cluster has feature level {level}"))
         }
     }
 }
 
 async fn status(connection: &Connection) -> CommandResult {
     let request_status = async |endpoint: &String| {
-        (
-            endpoint.clone(),
-            connection
-                .call_endpoint(endpoint, v1::ClusterStatusRequest {})
-                .await,
-        )
+        let status = connection.call_endpoint(endpoint, v1::ClusterStatusRequest {});
+        (endpoint.clone(), status.await)
     };
     let results = join_all(connection.endpoints.iter().map(request_status)).await;
     let unreachable: Vec<EndpointError> = results
@@ -150,23 +121,16 @@ async fn status(connection: &Connection) -> CommandResult {
             print_json(*status)?;
         }
     } else {
-        let mut out = std::io::stdout().lock();
         for (number, nodes) in clusters.iter().enumerate() {
             if number > 0 {
-                writeln!(out, "\n")?;
+                outln!("\n")?;
             }
-            print_status(&mut out, nodes, clusters.len() > 1)?;
+            print_status(nodes, clusters.len() > 1)?;
         }
     }
     if clusters.len() > 1 {
-        eprint_line(&format!(
-            "warning: the endpoints belong to different clusters: {}",
-            clusters
-                .iter()
-                .map(|nodes| describe_group(nodes))
-                .collect::<Vec<_>>()
-                .join("; ")
-        ));
+        let groups = Vec::from_iter(clusters.iter().map(|nodes| describe_group(nodes))).join("; ");
+        warn(&format!("the endpoints belong to different clusters: {groups}"));
     }
     for warning in warnings(nodes.iter().map(|(_, status)| *status)) {
         eprint_line(&format!("warning: {warning}"));
@@ -174,7 +138,7 @@ async fn status(connection: &Connection) -> CommandResult {
     for (endpoint, problem) in &unreachable {
         if connection.json {
             let object = serde_json::json!({ "endpoint": endpoint, "error": problem });
-            writeln!(std::io::stdout(), "{object}")?;
+            outln!("{object}")?;
         }
         eprint_line(&format!("warning: {endpoint} does not respond: {problem}"));
     }
@@ -264,7 +228,7 @@ fn describe_group(nodes: &[NodeStatus<'_>]) -> String {
 
 /// Prints the nodes of one cluster. `with_id`: also prints its id, because another cluster may have
 /// the same name.
-fn print_status(out: &mut impl Write, nodes: &[NodeStatus<'_>], with_id: bool) -> CommandResult {
+fn print_status(nodes: &[NodeStatus<'_>], with_id: bool) -> CommandResult {
     let best_informed = nodes
         .iter()
         .map(|(_, status)| *status)
@@ -279,14 +243,13 @@ fn print_status(out: &mut impl Write, nodes: &[NodeStatus<'_>], with_id: bool) -
             id if with_id => format!(" (id {id})"),
             _ => String::new(),
         };
-        writeln!(
-            out,
+        outln!(
             "cluster {}{id}: {leader}, {}, {}",
             unicode::escape_text(&status.cluster_name),
             format::count(status.circuits, "circuit"),
             format::count(status.sessions, "session")
         )?;
-        writeln!(out, "{}\n", feature_level(status, nodes))?;
+        outln!("{}\n", feature_level(status, nodes))?;
     }
     let mut table = format::table([
         "NODE",
@@ -319,20 +282,18 @@ fn print_status(out: &mut impl Write, nodes: &[NodeStatus<'_>], with_id: bool) -
             format!("{} (level {})", status.version, status.newest_feature_level),
         ]);
     }
-    for line in format::table_lines(&table) {
-        writeln!(out, "{line}")?;
-    }
+    print_lines(format::table_lines(&table))?;
     let best =
         |(_, status): &&NodeStatus<'_>| (status.role() == v1::Role::Leader, status.has_quorum, status.term);
     if let Some((_, status)) = nodes.iter().max_by_key(best) {
-        writeln!(out)?;
-        print_members(out, &status.members)?;
+        outln!()?;
+        print_members(&status.members)?;
     }
-    print_unprotected(out, nodes)
+    print_unprotected(nodes)
 }
 
 /// Prints the clients that `security.mode = "required"` would refuse, if there are any.
-fn print_unprotected(out: &mut impl Write, nodes: &[NodeStatus<'_>]) -> CommandResult {
+fn print_unprotected(nodes: &[NodeStatus<'_>]) -> CommandResult {
     if nodes
         .iter()
         .all(|(_, status)| status.unprotected_callers.is_empty())
@@ -363,11 +324,8 @@ fn print_unprotected(out: &mut impl Write, nodes: &[NodeStatus<'_>]) -> CommandR
             ]);
         }
     }
-    writeln!(out, "\ncallers without encryption or without a token:")?;
-    for line in format::table_lines(&table) {
-        writeln!(out, "{line}")?;
-    }
-    Ok(())
+    outln!("\ncallers without encryption or without a token:")?;
+    print_lines(format::table_lines(&table))
 }
 
 /// Describes the cluster's feature level, and whether it can be raised.
@@ -396,10 +354,10 @@ fn print_membership(connection: &Connection, response: &v1::MembershipResponse) 
     if connection.json {
         return print_json(response);
     }
-    print_members(&mut std::io::stdout().lock(), &response.members)
+    print_members(&response.members)
 }
 
-fn print_members(out: &mut impl Write, members: &[v1::Member]) -> CommandResult {
+fn print_members(members: &[v1::Member]) -> CommandResult {
     let mut table = format::table(["MEMBER", "VOTE", "FOR NODES", "FOR CLIENTS", "ON DISK", "STATE"]);
     for member in members {
         table.add_row([
@@ -413,10 +371,7 @@ fn print_members(out: &mut impl Write, members: &[v1::Member]) -> CommandResult 
             member_state(member),
         ]);
     }
-    for line in format::table_lines(&table) {
-        writeln!(out, "{line}")?;
-    }
-    Ok(())
+    print_lines(format::table_lines(&table))
 }
 
 /// What the node that answered knows about a member's state.

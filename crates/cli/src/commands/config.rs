@@ -1,6 +1,5 @@
 //! The options that configure a node, and the commands of `brama config`.
 
-use std::io::Write;
 use std::path::PathBuf;
 
 use brama_node::config::{self, Loaded, Override, Sources};
@@ -9,6 +8,7 @@ use comfy_table::Table;
 use comfy_table::presets::NOTHING;
 
 use crate::exit::{CommandError, CommandResult, eprint_line};
+use crate::output::outln;
 
 /// The options that configure a node.
 #[derive(Args, Debug)]
@@ -108,14 +108,12 @@ impl ConfigArgs {
                 value,
             });
         }
-        config::load(&Sources::of_process(self.config, overrides))
-            .map_err(|error| CommandError::usage(error.to_string()))
+        config::load(&Sources::of_process(self.config, overrides)).map_err(CommandError::invalid)
     }
 }
 
 /// `brama config ..`
 pub(crate) fn run(command: ConfigCommand) -> CommandResult {
-    let mut out = std::io::stdout().lock();
     match command {
         ConfigCommand::Check(from) => {
             let config = from.load()?.config;
@@ -127,14 +125,14 @@ pub(crate) fn run(command: ConfigCommand) -> CommandResult {
                     eprint_line(&format!("warning: {warning}"));
                 }
             }
-            writeln!(out, "ok")?;
+            outln!("ok")?;
         }
         ConfigCommand::Show { from, json: true } => {
             for setting in from.load()?.settings {
                 let line = serde_json::json!({
                     "key": setting.key, "value": setting.value, "origin": setting.origin,
                 });
-                writeln!(out, "{line}")?;
+                outln!("{line}")?;
             }
         }
         ConfigCommand::Show { from, json: false } => {
@@ -148,7 +146,7 @@ pub(crate) fn run(command: ConfigCommand) -> CommandResult {
                 ]);
             }
             for line in table.lines() {
-                writeln!(out, "{}", line.trim())?;
+                outln!("{}", line.trim())?;
             }
         }
     }

@@ -9,13 +9,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use brama_node::Node;
-use brama_node::config::{self, Config, LogConfig, Override, Sources, logging};
+use brama_node::config::{self, Config, Override, Sources, logging};
 use clap::Args;
 use futures::future::{join_all, select_all};
 
 use self::demo::Demo;
 use crate::commands::serve::Signals;
-use crate::exit::{self, CommandError, CommandResult, ExitCode, with_causes};
+use crate::exit::{self, CommandError, CommandResult, with_causes};
 use crate::unicode;
 
 const NODES: u16 = 3;
@@ -60,29 +60,16 @@ pub(crate) struct DevArgs {
 /// Runs the cluster until Ctrl-C.
 pub(crate) fn run(args: &DevArgs) -> CommandResult {
     crate::process::create_private_files();
-    let general_error =
-        |error: &dyn std::fmt::Display| CommandError::new(ExitCode::General, error.to_string());
+    let general_error = |error: &dyn std::fmt::Display| CommandError::general(error.to_string());
     let data = tempfile::Builder::new()
         .prefix("brama-dev-")
         .tempdir()
-        .map_err(|error| {
-            CommandError::new(
-                ExitCode::General,
-                format!("cannot create a temporary directory: {error}"),
-            )
-        })?;
+        .map_err(|error| CommandError::general(format!("cannot create a temporary directory: {error}")))?;
     let ports = choose_ports(args)?;
     let mut configs = (1..=NODES)
         .map(|id| node_config(id, &ports, data.path(), args))
         .collect::<Result<Vec<_>, _>>()?;
-    let log = configs
-        .first()
-        .map(|config| config.log.clone())
-        .unwrap_or(LogConfig {
-            format: config::LogFormat::Text,
-            level: "warn".to_owned(),
-        });
-    let _log = logging::init(&log).map_err(|error| general_error(&error))?;
+    let _log = logging::init(&configs[0].log).map_err(|error| general_error(&error))?;
     let share = crate::process::raise_descriptors().map(|all| all / configs.len() as u64);
     for config in &mut configs {
         config.limits.descriptors = share;
@@ -109,7 +96,7 @@ async fn run_cluster(configs: Vec<Config>, args: &DevArgs, ports: &NodePorts) ->
     for started in join_all(configs.into_iter().map(start)).await {
         match started {
             Ok(node) => nodes.push(node),
-            Err(error) => result = Err(CommandError::new(ExitCode::General, with_causes(&error))),
+            Err(error) => result = Err(CommandError::general(with_causes(&error))),
         }
     }
     if result.is_ok() {
@@ -130,8 +117,7 @@ async fn run_until_failure(nodes: &[Node], args: &DevArgs, ports: &NodePorts) ->
             "the cluster was not ready after {}",
             humantime::format_duration(READY_TIMEOUT)
         );
-        return Err(CommandError::new(ExitCode::General, text)
-            .with_hint("--log-level info shows what the nodes are doing"));
+        return Err(CommandError::general(text).with_hint("--log-level info shows what the nodes are doing"));
     }
     let demo = match args.demo {
         true => Some(start_demo(ports).await?),
@@ -152,16 +138,13 @@ async fn run_until_failure(nodes: &[Node], args: &DevArgs, ports: &NodePorts) ->
         (message, ..) = select_all(nodes.iter().map(|node| Box::pin(node.failed()))) => message,
         never = calls => match never {},
     };
-    Err(CommandError::new(
-        ExitCode::General,
-        format!("a node failed: {message}"),
-    ))
+    Err(CommandError::general(format!("a node failed: {message}")))
 }
 
 async fn start_demo(ports: &NodePorts) -> Result<Demo, CommandError> {
     Demo::start(&ports.addresses()).await.map_err(|error| {
         let text = format!("the simulated services cannot start: {}", with_causes(&error));
-        CommandError::new(ExitCode::General, text)
+        CommandError::general(text)
     })
 }
 
@@ -272,8 +255,8 @@ fn choose_ports(args: &DevArgs) -> Result<NodePorts, CommandError> {
     };
     // The listeners stay open until all ports are known, so that no port is chosen twice.
     let listeners = (0..2 * NODES).map(|_| free_port()).collect::<Result<Vec<_>, _>>();
-    let listeners = listeners
-        .map_err(|error| CommandError::new(ExitCode::General, format!("cannot find free ports: {error}")))?;
+    let listeners =
+        listeners.map_err(|error| CommandError::general(format!("cannot find free ports: {error}")))?;
     let pairs = listeners.chunks(2).map(|pair| (pair[0].0, pair[1].0)).collect();
     Ok(NodePorts {
         pairs,
@@ -330,5 +313,5 @@ fn node_config(id: u16, ports: &NodePorts, data: &Path, args: &DevArgs) -> Resul
     };
     config::load(&sources)
         .map(|loaded| loaded.config)
-        .map_err(|error| CommandError::usage(error.to_string()))
+        .map_err(CommandError::invalid)
 }

@@ -4,7 +4,6 @@
 //! last message, so that no event is lost or printed twice. If the cluster no longer keeps the next
 //! event, `events` ends with an error, and `watch` prints the circuits again and continues.
 
-use std::io::Write;
 use std::time::{Duration, SystemTime};
 
 use brama_proto::rpc::Idempotency;
@@ -20,7 +19,7 @@ use crate::connection::{Connection, MAX_MESSAGE_BYTES, errors};
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 use crate::lookup::{hosts, names};
 use crate::output::json::print_json;
-use crate::output::{event_line, format};
+use crate::output::{event_line, format, outln};
 
 use v1::subscribe_request::From;
 use v1::subscribe_response::Message as Subscribed;
@@ -269,7 +268,7 @@ impl Circuits {
     }
 
     fn iter(&self) -> impl Iterator<Item = Result<v1::Circuit, CommandError>> {
-        let internal = |error| CommandError::new(ExitCode::General, format!("internal error: {error}"));
+        let internal = |error| CommandError::general(format!("internal error: {error}"));
         self.0
             .iter()
             .map(move |bytes| v1::Circuit::decode(&bytes[..]).map_err(internal))
@@ -346,7 +345,7 @@ impl Printer {
                     .unwrap_or_default();
                 let name = format::pad(&format::circuit_name(circuit.name.as_ref()), 24);
                 let state = format::circuit_state(&circuit, now);
-                writeln!(std::io::stdout(), "{time}  {name}  {state}")?;
+                outln!("{time}  {name}  {state}")?;
             }
         }
         if self.json {
@@ -354,7 +353,7 @@ impl Printer {
         }
         if self.events_follow {
             let circuits = format::count(circuits.0.len() as u64, "circuit");
-            writeln!(std::io::stdout(), "-- {circuits}; new events:")?;
+            outln!("-- {circuits}; new events:")?;
         }
         Ok(())
     }
@@ -377,10 +376,9 @@ impl Printer {
     }
 
     fn event(&self, event: &v1::Event, cursor: &str, hosts: &[String]) -> CommandResult {
-        let mut out = std::io::stdout().lock();
-        writeln!(out, "{}", event_line::with_hosts(event, hosts))?;
+        outln!("{}", event_line::with_hosts(event, hosts))?;
         if self.cursors {
-            writeln!(out, "    --from {cursor}")?;
+            outln!("    --from {cursor}")?;
         }
         Ok(())
     }

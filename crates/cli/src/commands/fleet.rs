@@ -1,6 +1,5 @@
 //! The command `clients`: who is connected, who calls a circuit, and what a service calls.
 
-use std::io::Write;
 use std::time::{Duration, SystemTime};
 
 use brama_proto::{convert, v1};
@@ -11,7 +10,7 @@ use crate::exit::{CommandResult, eprint_line};
 use crate::lookup::names;
 use crate::output::json::{print_json, print_json_lines};
 use crate::output::replicas::{standing, text};
-use crate::output::{event_line, format, print_table};
+use crate::output::{event_line, format, outln, print_table};
 
 const MAX_CLIENTS: u32 = 10_000;
 const MAX_FAILING: u32 = 1000;
@@ -57,7 +56,7 @@ pub(crate) async fn clients(args: Clients) -> CommandResult {
     }
     // A service of short jobs has dependencies, also while none of them runs.
     if response.clients.is_empty() && (args.service.is_none() || response.services.is_empty()) {
-        return Ok(writeln!(std::io::stdout(), "no clients")?);
+        return outln!("no clients");
     }
     let now = format::cluster_time(response.header.as_ref());
     let header = [
@@ -112,7 +111,7 @@ async fn dependencies(connection: &Connection, service: String, now: SystemTime)
             dependency.recent.unwrap_or_default().rejected.to_string(),
         ]
     };
-    writeln!(std::io::stdout())?;
+    outln!()?;
     let header = [
         "DEPENDS ON",
         "CONDITION",
@@ -152,7 +151,7 @@ async fn callers(connection: &Connection, typed: v1::CircuitName) -> CommandResu
         return print_json(&response);
     }
     if response.services.is_empty() && response.failing.is_empty() {
-        return Ok(writeln!(std::io::stdout(), "no client calls this circuit")?);
+        return outln!("no client calls this circuit");
     }
     let row = |service: &v1::ServiceSummary| {
         [
@@ -184,7 +183,7 @@ async fn callers(connection: &Connection, typed: v1::CircuitName) -> CommandResu
             pid(client),
         ]
     };
-    writeln!(std::io::stdout())?;
+    outln!()?;
     print_table(
         [
             "FAILING HOST",
@@ -218,7 +217,7 @@ async fn callers(connection: &Connection, typed: v1::CircuitName) -> CommandResu
     if rows.is_empty() {
         return Ok(());
     }
-    writeln!(std::io::stdout())?;
+    outln!()?;
     print_table(
         ["SUSPENDED HOST", "SINCE", "WHY", "NEXT PROBE", "PID"],
         rows.into_iter(),

@@ -4,7 +4,6 @@ mod periods;
 mod repeats;
 
 use std::collections::HashSet;
-use std::io::Write;
 use std::time::Duration;
 
 use brama_proto::v1;
@@ -17,10 +16,10 @@ use crate::args::{NameArg, parse_milliseconds};
 use crate::connection::Connection;
 use crate::exit::CommandResult;
 use crate::lookup::{hosts, names};
-use crate::output::event_line;
-use crate::output::format::{self, count, event_time, pad, percent, system_time};
+use crate::output::format::{self, count, event_time, pad, percent};
 use crate::output::json::print_json;
 use crate::output::warn_if_outdated;
+use crate::output::{event_line, outln, print_lines};
 
 const MAX_NAMED_HOSTS: usize = 10;
 
@@ -82,11 +81,7 @@ pub(crate) async fn history(args: History) -> CommandResult {
     }
     let mut lines = lines(&name, &response, if refines { step_ms } else { response.step_ms });
     lines.extend(suspended_hosts(&args.connection, &response.events).await);
-    let mut out = std::io::stdout().lock();
-    for line in lines {
-        writeln!(out, "{line}")?;
-    }
-    Ok(())
+    print_lines(lines)
 }
 
 /// Names the clients that were suspended last. Below feature level 9, events have only sessions.
@@ -200,11 +195,7 @@ fn calls(period: &v1::HistoryPeriod) -> String {
 }
 
 fn length(from: Option<&Timestamp>, to: Option<&Timestamp>) -> String {
-    let length = from.zip(to).map(|(from, to)| {
-        let length = system_time(to).duration_since(system_time(from));
-        length.unwrap_or_default()
-    });
-    format::duration(length.unwrap_or_default())
+    format::duration(event_line::between(from, to).unwrap_or_default())
 }
 
 pub(crate) async fn try_policy(args: TryPolicy) -> CommandResult {
@@ -223,24 +214,21 @@ pub(crate) async fn try_policy(args: TryPolicy) -> CommandResult {
     if args.connection.json {
         return print_json(&response);
     }
-    let mut out = std::io::stdout().lock();
-    for opening in &response.openings {
-        writeln!(out, "{}", opening_line(opening))?;
-    }
+    print_lines(response.openings.iter().map(opening_line))?;
     for gap in &response.gaps {
         let [from, to] = [&gap.from, &gap.to].map(|time| time.as_ref().map(event_time).unwrap_or_default());
-        writeln!(out, "{from}  not known     no node has the history up to {to}")?;
+        outln!("{from}  not known     no node has the history up to {to}")?;
     }
     if let Some(cut_at) = &response.cut_at {
         let text = "the trial reached its limit here; --since with this time tries the rest";
-        writeln!(out, "{}  cut           {text}", event_time(cut_at))?;
+        outln!("{}  cut           {text}", event_time(cut_at))?;
     }
     for note in &response.notes {
         // The JSON keeps the released word for a suspension.
         let note = note
             .replace("model stopped clients", "model suspensions")
             .replace("only stop the clients", "only suspend the clients");
-        writeln!(out, "note: {}", crate::unicode::escape_text(&note))?;
+        outln!("note: {}", crate::unicode::escape_text(&note))?;
     }
     let extent = match (&response.cut_at, response.gaps.is_empty()) {
         (Some(_), _) => " before the answer is cut",
@@ -261,8 +249,7 @@ pub(crate) async fn try_policy(args: TryPolicy) -> CommandResult {
             count(may_open, "time")
         ),
     };
-    writeln!(
-        out,
+    outln!(
         "{}: {result}{extent} ({} in {}, really opened {})",
         format::circuit_name(Some(&name)),
         count(response.calls, "call"),

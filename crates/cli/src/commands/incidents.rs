@@ -1,6 +1,5 @@
 //! The command `incidents`: which circuits rejected calls, since when, and why.
 
-use std::io::Write;
 use std::time::{Duration, SystemTime};
 
 use brama_proto::v1;
@@ -12,7 +11,7 @@ use crate::exit::{CommandError, CommandResult, eprint_line};
 use crate::lookup::names;
 use crate::output::incident_text::{notes, start_text, why};
 use crate::output::json::print_json_lines;
-use crate::output::{format, print_table, warn_if_outdated};
+use crate::output::{format, outln, print_table, warn_if_outdated};
 
 const PAGE_INCIDENTS: u32 = 10_000;
 const DAY_MS: u64 = 24 * 3600 * 1000;
@@ -78,10 +77,7 @@ pub(crate) async fn incidents(args: Incidents) -> CommandResult {
         } else {
             ", as far as it is known"
         };
-        return Ok(writeln!(
-            std::io::stdout(),
-            "no incidents in this period{extent}"
-        )?);
+        return outln!("no incidents in this period{extent}");
     }
     let now = format::cluster_time(all.header.as_ref());
     let header = ["STARTED (UTC)", "CIRCUIT", "LASTED", "FAILED", "REJECTED", "WHY"];

@@ -8,8 +8,9 @@ use brama_node::security::token;
 use brama_tls::{Identity, issue};
 use clap::Args;
 
-use crate::commands::cert::{create_folder, refused, write, write_file};
+use crate::commands::cert::{create_folder, write, write_file};
 use crate::exit::{CommandError, CommandResult};
+use crate::output::outln;
 
 /// The distance from the port for clients to the port for nodes.
 const PEER_OFFSET: u16 = 10;
@@ -93,7 +94,7 @@ pub(crate) fn run(args: &InitArgs) -> CommandResult {
     create_folder(folder)?;
     let installed = args.install_dir.as_ref().unwrap_or(folder);
     let installed = std::path::absolute(installed)?;
-    let ca = issue::ca(CA_DAYS).map_err(refused)?;
+    let ca = issue::ca(CA_DAYS).map_err(CommandError::invalid)?;
     write(folder, "ca", &ca, false)?;
     let token = token::generate(FIRST_TOKEN);
     write_file(&folder.join(TOKEN_FILE), &format!("{token}\n"), true, false)?;
@@ -104,7 +105,8 @@ pub(crate) fn run(args: &InitArgs) -> CommandResult {
             hosts.push("localhost".to_owned());
         }
         let identity = Identity::node(&args.cluster, member.id);
-        let issued = issue::certificate(&ca.key, &identity, &hosts, NODE_DAYS).map_err(refused)?;
+        let issued =
+            issue::certificate(&ca.key, &identity, &hosts, NODE_DAYS).map_err(CommandError::invalid)?;
         let name = format!("node{}", member.id);
         write(folder, &name, &issued, false)?;
         let config = configuration(&args.cluster, member, &members, &installed, &token_hash);
@@ -201,39 +203,28 @@ fn toml_text(text: &str) -> String {
 }
 
 fn explain(folder: &Path, installed: &Path, members: &[Member]) -> CommandResult {
-    let mut out = std::io::stdout().lock();
     let shown = folder.display();
-    writeln!(
-        out,
+    outln!(
         "Wrote the configuration, the certificates and the first token of {} nodes to {shown}.\n",
         members.len()
     )?;
     if members.iter().all(Member::is_local) {
-        writeln!(out, "Start each node in a terminal of its own:\n")?;
+        outln!("Start each node in a terminal of its own:\n")?;
         for member in members {
-            writeln!(out, "  brama serve --config {shown}/node{}.toml", member.id)?;
+            outln!("  brama serve --config {shown}/node{}.toml", member.id)?;
         }
     } else {
-        writeln!(
-            out,
+        outln!(
             "Copy these files to {} on the host of each node, and start it there:\n",
             installed.display()
         )?;
         for Member { id, host, .. } in members {
-            writeln!(out, "  {host}: ca.crt node{id}.crt node{id}.key node{id}.toml")?;
-            writeln!(
-                out,
-                "    brama serve --config {}/node{id}.toml",
-                installed.display()
-            )?;
+            outln!("  {host}: ca.crt node{id}.crt node{id}.key node{id}.toml")?;
+            outln!("    brama serve --config {}/node{id}.toml", installed.display())?;
         }
-        writeln!(
-            out,
-            "\nKeep ca.key and admin.token in a safe place. Nodes do not need them."
-        )?;
+        outln!("\nKeep ca.key and admin.token in a safe place. Nodes do not need them.")?;
     }
-    writeln!(
-        out,
+    outln!(
         "\nEach node writes a backup every hour to {}.\nThat directory belongs on another disk than the data: mount one there, or change backup.dir.",
         installed.join(BACKUP_FOLDER).display()
     )?;
@@ -241,21 +232,17 @@ fn explain(folder: &Path, installed: &Path, members: &[Member]) -> CommandResult
         .iter()
         .map(|member| member.address(member.ports.0))
         .collect();
-    writeln!(out, "\nThen, for all commands:\n")?;
-    writeln!(out, "  export BRAMA_ENDPOINTS={}", endpoints.join(","))?;
-    writeln!(
-        out,
+    outln!("\nThen, for all commands:\n")?;
+    outln!("  export BRAMA_ENDPOINTS={}", endpoints.join(","))?;
+    outln!(
         "  export BRAMA_CA={}",
         std::path::absolute(folder.join("ca.crt"))?.display()
     )?;
     let token = std::path::absolute(folder.join(TOKEN_FILE))?;
-    writeln!(out, "  export BRAMA_TOKEN_FILE={}", token.display())?;
-    writeln!(out, "  brama cluster status")?;
-    writeln!(out, "\nFor metrics and alerts:\n")?;
-    writeln!(
-        out,
-        "  brama token create prometheus --role observe --out {shown}/prometheus.token"
-    )?;
-    writeln!(out, "  prometheus --config.file={shown}/prometheus.yml")?;
-    Ok(out.flush()?)
+    outln!("  export BRAMA_TOKEN_FILE={}", token.display())?;
+    outln!("  brama cluster status")?;
+    outln!("\nFor metrics and alerts:\n")?;
+    outln!("  brama token create prometheus --role observe --out {shown}/prometheus.token")?;
+    outln!("  prometheus --config.file={shown}/prometheus.yml")?;
+    Ok(std::io::stdout().flush()?)
 }

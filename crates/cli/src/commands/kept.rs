@@ -1,7 +1,5 @@
 //! Shows the retained settings of circuits that the cleanup has removed.
 
-use std::io::Write;
-
 use brama_core::layers::{Field, Settings};
 use brama_proto::{convert, v1};
 
@@ -9,7 +7,7 @@ use crate::args::selector::selects_circuit;
 use crate::connection::Connection;
 use crate::exit::{CommandError, CommandResult, eprint_line};
 use crate::output::json::print_json_lines;
-use crate::output::{format, print_table};
+use crate::output::{format, outln, print_table};
 use crate::unicode;
 
 /// `brama list --kept`. `selects`: whether a circuit is listed.
@@ -23,7 +21,7 @@ pub(crate) async fn list(
         return print_json_lines(&all.circuits);
     }
     if all.circuits.is_empty() {
-        return Ok(writeln!(std::io::stdout(), "no kept settings")?);
+        return outln!("no kept settings");
     }
     print(&all.circuits, all.header.as_ref())
 }

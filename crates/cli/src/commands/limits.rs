@@ -1,7 +1,5 @@
 //! The command `brama cluster limits`.
 
-use std::io::Write;
-
 use brama_proto::v1;
 use clap::Args;
 
@@ -10,7 +8,7 @@ use crate::args::require_field;
 use crate::connection::Connection;
 use crate::exit::CommandResult;
 use crate::output::json::print_json;
-use crate::output::print_field;
+use crate::output::{outln, print_field};
 
 /// `brama cluster limits ..`
 #[derive(Args, Debug)]
@@ -59,13 +57,13 @@ pub(super) async fn run(args: Limits) -> CommandResult {
     if args.connection.json {
         return print_json(limits);
     }
-    print(&mut std::io::stdout().lock(), limits)
+    print(limits)
 }
 
-pub(super) fn print(out: &mut impl Write, limits: &v1::Limits) -> CommandResult {
-    writeln!(out, "limits of the cluster:")?;
-    print_field(out, "max_circuits", &limits.max_circuits.to_string())?;
-    print_field(out, "max_sessions", &limits.max_sessions.to_string())?;
-    print_field(out, "max_events", &limits.max_events.to_string())?;
-    print_field(out, "max_event_bytes", &limits.max_event_bytes.to_string())
+pub(super) fn print(limits: &v1::Limits) -> CommandResult {
+    outln!("limits of the cluster:")?;
+    print_field("max_circuits", &limits.max_circuits.to_string())?;
+    print_field("max_sessions", &limits.max_sessions.to_string())?;
+    print_field("max_events", &limits.max_events.to_string())?;
+    print_field("max_event_bytes", &limits.max_event_bytes.to_string())
 }

@@ -20,7 +20,7 @@ use crate::connection::Connection;
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 use crate::output::format::count;
 use crate::output::json::print_json;
-use crate::output::policy_notes;
+use crate::output::{outln, policy_notes};
 
 /// `brama export ..`
 #[derive(Args, Debug)]
@@ -83,7 +83,7 @@ pub(crate) struct Apply {
 
 pub(crate) async fn export(args: Export) -> CommandResult {
     if args.schema {
-        return Ok(writeln!(std::io::stdout(), "{:#}", brama_policy_file::schema())?);
+        return outln!("{:#}", brama_policy_file::schema());
     }
     let mut request = v1::ExportPoliciesRequest {
         owner: args.owner,
@@ -101,11 +101,8 @@ pub(crate) async fn export(args: Export) -> CommandResult {
         return print_json(&export);
     }
     let file = brama_policy_file::write(&request, &export).map_err(|refusal| {
-        CommandError::new(
-            ExitCode::General,
-            format!("the cluster has a value of a newer version: {refusal}"),
-        )
-        .with_hint("use the `brama` of the nodes")
+        CommandError::general(format!("the cluster has a value of a newer version: {refusal}"))
+            .with_hint("use the `brama` of the nodes")
     })?;
     std::io::stdout().write_all(file.as_bytes())?;
     let is_empty = export.circuits.is_empty() && export.profiles.is_empty() && export.defaults.is_none();
@@ -172,9 +169,7 @@ pub(crate) async fn diff(args: Diff) -> CommandResult {
 
 pub(crate) async fn apply(args: Apply) -> CommandResult {
     let (files, unread) = input::read(&args.files.files, Size::OneRequest)?;
-    files
-        .check()
-        .map_err(|error| CommandError::usage(error.to_string()))?;
+    files.check().map_err(CommandError::invalid)?;
     let request = v1::ApplyPoliciesRequest {
         actor: args.caller.actor(),
         origin: origin(),
@@ -213,8 +208,7 @@ impl FileArgs {
 fn print_checked(request: &v1::ApplyPoliciesRequest, as_json: bool) -> CommandResult {
     let (circuits, profiles) = (request.circuits.len() as u64, request.profiles.len() as u64);
     let has_defaults = request.defaults.is_some();
-    let apply = convert::apply_command(request.clone())
-        .map_err(|refusal| CommandError::usage(refusal.to_string()))?;
+    let apply = convert::apply_command(request.clone()).map_err(CommandError::invalid)?;
     let warnings = convert::policy_warnings(&apply.warnings());
     let warnings = warnings.iter().map(|warning| {
         let text = effects::warning(warning);
@@ -243,7 +237,7 @@ fn print_checked(request: &v1::ApplyPoliciesRequest, as_json: bool) -> CommandRe
             )
         }
     };
-    Ok(writeln!(std::io::stdout(), "{line}")?)
+    outln!("{line}")
 }
 
 /// The error of the cluster, with the file and the line of the entry that it is about.

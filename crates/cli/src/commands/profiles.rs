@@ -1,6 +1,5 @@
 //! The commands of `brama profile`: named policies for many circuits.
 
-use std::io::Write;
 use std::time::SystemTime;
 
 use brama_core::FeatureLevel;
@@ -10,13 +9,13 @@ use brama_proto::{convert, v1};
 use clap::{Args, Subcommand};
 
 use crate::args::caller::{CallerArgs, origin};
+use crate::args::parse_consistency;
 use crate::args::policy_flags::PolicyArgs;
 use crate::args::selector::{self, parse_standing_selector};
-use crate::args::{ConsistencyArg, parse_consistency};
 use crate::connection::Connection;
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
 use crate::output::json::{print_json, print_json_lines};
-use crate::output::{format, policy_notes, print_field};
+use crate::output::{format, outln, policy_notes, print_field, print_lines};
 use crate::unicode;
 
 /// How often `set` reads the profile again because another change came between.
@@ -76,7 +75,7 @@ pub(crate) struct ShowProfile {
     name: String,
     /// How up to date the response must be: linearizable (default), local, or at-least=REVISION
     #[arg(long, value_name = "LEVEL", value_parser = parse_consistency)]
-    consistency: Option<ConsistencyArg>,
+    consistency: Option<v1::Consistency>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -85,7 +84,7 @@ pub(crate) struct ShowProfile {
 pub(crate) struct ListProfiles {
     /// How up to date the response must be: linearizable (default), local, or at-least=REVISION
     #[arg(long, value_name = "LEVEL", value_parser = parse_consistency)]
-    consistency: Option<ConsistencyArg>,
+    consistency: Option<v1::Consistency>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -170,9 +169,8 @@ async fn set(args: SetProfile) -> CommandResult {
         revision: response.revision,
         ..profile
     });
-    let mut out = std::io::stdout().lock();
-    writeln!(out, "{}, {done}:", unicode::escape_name(&profile.name))?;
-    print_profile(&mut out, &profile, format::cluster_time(response.header.as_ref()))
+    outln!("{}, {done}:", unicode::escape_name(&profile.name))?;
+    print_profile(&profile, format::cluster_time(response.header.as_ref()))
 }
 
 /// What `set` changes.
@@ -245,7 +243,7 @@ impl<'a> ProfileChange<'a> {
 }
 
 fn to_core(policy: Option<v1::Policy>) -> Result<Policy, CommandError> {
-    convert::policy(policy).map_err(|refusal| CommandError::usage(refusal.to_string()))
+    convert::policy(policy).map_err(CommandError::invalid)
 }
 
 fn check_revision(expected: Option<u64>, found: u64) -> CommandResult {
@@ -272,17 +270,14 @@ async fn check_feature_level(connection: &Connection) -> CommandResult {
         return Ok(());
     }
     let text = "the cluster has newer features than this program, which could remove options of the profile";
-    Err(CommandError::new(ExitCode::General, text).with_hint("use the `brama` of the nodes"))
+    Err(CommandError::general(text).with_hint("use the `brama` of the nodes"))
 }
 
 async fn load(
     connection: &Connection,
-    consistency: Option<ConsistencyArg>,
+    consistency: Option<v1::Consistency>,
 ) -> Result<v1::ListProfilesResponse, CommandError> {
-    let request = v1::ListProfilesRequest {
-        consistency: consistency.map(ConsistencyArg::to_proto),
-    };
-    connection.call(request).await
+    connection.call(v1::ListProfilesRequest { consistency }).await
 }
 
 /// Reads a profile to change it.
@@ -301,9 +296,8 @@ async fn show(args: &ShowProfile) -> CommandResult {
     if args.connection.json {
         return print_json(profile);
     }
-    let mut out = std::io::stdout().lock();
-    writeln!(out, "{}:", unicode::escape_name(&profile.name))?;
-    print_profile(&mut out, profile, format::cluster_time(response.header.as_ref()))
+    outln!("{}:", unicode::escape_name(&profile.name))?;
+    print_profile(profile, format::cluster_time(response.header.as_ref()))
 }
 
 async fn list(args: &ListProfiles) -> CommandResult {
@@ -315,9 +309,8 @@ async fn list(args: &ListProfiles) -> CommandResult {
 }
 
 pub(super) fn print_table(response: &v1::ListProfilesResponse) -> CommandResult {
-    let mut out = std::io::stdout().lock();
     if response.profiles.is_empty() {
-        return Ok(writeln!(out, "no profiles")?);
+        return outln!("no profiles");
     }
     let now = format::cluster_time(response.header.as_ref());
     let mut table = format::table(["PROFILE", "PRIORITY", "CIRCUITS", "BASE", "OPTIONS", "CHANGED"]);
@@ -336,10 +329,7 @@ pub(super) fn print_table(response: &v1::ListProfilesResponse) -> CommandResult 
             format::ago(profile.changed_at.as_ref(), now),
         ]);
     }
-    for line in format::table_lines(&table) {
-        writeln!(out, "{line}")?;
-    }
-    Ok(())
+    print_lines(format::table_lines(&table))
 }
 
 async fn remove(args: RemoveProfile) -> CommandResult {
@@ -359,45 +349,39 @@ async fn remove(args: RemoveProfile) -> CommandResult {
             "note: a file of {owner} has this profile, so its next `brama apply` creates it again"
         ));
     }
-    if args.connection.json {
-        return print_json(&response);
-    }
     let done = if response.existed {
         "was removed"
     } else {
         "did not exist"
     };
-    Ok(writeln!(
-        std::io::stdout(),
-        "the profile {} {done}",
-        unicode::escape_name(&args.name)
-    )?)
+    let name = unicode::escape_name(&args.name);
+    args.connection
+        .print(&response, format!("the profile {name} {done}"))
 }
 
-fn print_profile(out: &mut impl Write, profile: &v1::Profile, now: SystemTime) -> CommandResult {
+fn print_profile(profile: &v1::Profile, now: SystemTime) -> CommandResult {
     let of_profile = format!(" for the profile {:?}", profile.name);
     let with_origin =
         |value: &str, option| format::with_origin(value, option, &profile.origins).replace(&of_profile, "");
     for circuits in bindings(profile) {
-        print_field(out, "circuits", &with_origin(&circuits, "bindings"))?;
+        print_field("circuits", &with_origin(&circuits, "bindings"))?;
     }
     print_field(
-        out,
         "priority",
         &with_origin(&profile.priority.to_string(), "priority"),
     )?;
     if let Some(base) = &profile.base {
-        print_field(out, "base", &with_origin(&unicode::escape_name(base), "base"))?;
+        print_field("base", &with_origin(&unicode::escape_name(base), "base"))?;
     }
     for (option, value) in profile_options(profile) {
-        print_field(out, option, &with_origin(&value, option))?;
+        print_field(option, &with_origin(&value, option))?;
     }
     if let Some(owner) = &profile.owner {
-        print_field(out, "file_owner", &unicode::escape_name(owner))?;
+        print_field("file_owner", &unicode::escape_name(owner))?;
     }
-    print_field(out, "revision", &profile.revision.to_string())?;
+    print_field("revision", &profile.revision.to_string())?;
     if profile.changed_at.is_some() {
-        print_field(out, "changed", &format::ago(profile.changed_at.as_ref(), now))?;
+        print_field("changed", &format::ago(profile.changed_at.as_ref(), now))?;
     }
     Ok(())
 }

@@ -13,7 +13,7 @@ use sd_notify::NotifyState;
 use tokio::sync::Mutex;
 
 use crate::commands::serve::{ReceivedSignal, Signals};
-use crate::exit::{CommandError, CommandResult, ExitCode, with_causes};
+use crate::exit::{CommandError, CommandResult, with_causes};
 use crate::{process, systemd};
 
 /// The threads that resolve names and read certificates. A name that hangs takes one each second,
@@ -109,18 +109,17 @@ fn origin(text: &str) -> Result<Origin, String> {
 pub(crate) fn run(args: ProxyArgs) -> CommandResult {
     let sockets = inherited_sockets()?;
     process::disable_huge_pages();
-    let general = |message| CommandError::new(ExitCode::General, message);
     let log = LogConfig {
         format: LogFormat::Text,
         level: "info".to_owned(),
     };
-    let _log = logging::init(&log).map_err(|error| general(error.to_string()))?;
+    let _log = logging::init(&log).map_err(|error| CommandError::general(error.to_string()))?;
     // One thread serves the programs of a host, and hands no request to another thread.
     let runtime = tokio::runtime::Builder::new_current_thread()
         .max_blocking_threads(MAX_BLOCKING_THREADS)
         .enable_all()
         .build()
-        .map_err(|error| general(format!("cannot start a runtime: {error}")))?;
+        .map_err(|error| CommandError::general(format!("cannot start a runtime: {error}")))?;
     let environment = Environment {
         sockets,
         descriptors: process::raise_descriptors().and_then(|limit| usize::try_from(limit).ok()),
@@ -191,7 +190,7 @@ async fn reload(reloader: &mut Reloader, file: Option<&Path>, first: &Config) ->
 async fn read(file: &Path) -> Result<Config, CommandError> {
     let file = file.to_owned();
     let read = tokio::task::spawn_blocking(move || Config::read(&file)).await;
-    read.map_err(|error| CommandError::new(ExitCode::General, error.to_string()))?
+    read.map_err(|error| CommandError::general(error.to_string()))?
         .map_err(|error| CommandError::usage(with_causes(&error)))
 }
 
@@ -205,7 +204,7 @@ fn config_of(flags: Flags) -> Result<Config, CommandError> {
     };
     let circuit = CircuitName::new(flags.scope.as_deref(), &name);
     let settings = Settings {
-        circuit: circuit.map_err(|error| CommandError::usage(error.to_string()))?,
+        circuit: circuit.map_err(CommandError::invalid)?,
         listen,
         allows_remote: flags.allow_remote,
         allows_web_pages: flags.allow_web_pages,
@@ -247,7 +246,7 @@ fn inherited_sockets() -> Result<Vec<std::net::TcpListener>, CommandError> {
 fn start_error(error: StartError) -> CommandError {
     let message = with_causes(&error);
     match error {
-        StartError::Listen { .. } => CommandError::new(ExitCode::General, message),
+        StartError::Listen { .. } => CommandError::general(message),
         StartError::NotLoopback(_) => CommandError::usage(message).with_hint(
             "listen on 127.0.0.1, or add --allow-remote if only trusted callers reach the address",
         ),

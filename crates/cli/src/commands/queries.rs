@@ -1,25 +1,25 @@
 //! The commands `status` and `list`.
 
-use std::io::Write;
 use std::time::Duration;
 
 use brama_core::status::condition::Condition;
 use brama_proto::{convert, v1};
 use clap::Args;
+use prost_types::Timestamp;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use super::kept;
 use crate::args::selector::{no_match, parse_selector};
 use crate::args::{
-    ConditionArgs, ConsistencyArg, NameArg, condition_numbers, parse_consistency, parse_state, require_field,
+    ConditionArgs, LOCAL, NameArg, condition_numbers, parse_consistency, parse_state, require_field,
 };
 use crate::connection::Connection;
 use crate::exit::{CommandError, CommandResult, ExitCode};
 use crate::lookup::{hosts, names};
 use crate::output::json::{print_json, print_json_lines};
 use crate::output::{
-    CircuitTable, format, incident_text, print_field, print_policy_with_origins, warn_if_outdated,
+    CircuitTable, format, incident_text, outln, print_field, print_policy_with_origins, warn_if_outdated,
 };
 use crate::unicode;
 
@@ -39,7 +39,7 @@ pub(crate) struct Status {
     name: NameArg,
     /// How up to date the response must be: linearizable (default), local, or at-least=REVISION
     #[arg(long, value_name = "LEVEL", value_parser = parse_consistency)]
-    consistency: Option<ConsistencyArg>,
+    consistency: Option<v1::Consistency>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -69,16 +69,15 @@ pub(crate) struct List {
     page_size: u32,
     /// How up to date the response must be: linearizable (default), local, or at-least=REVISION
     #[arg(long, value_name = "LEVEL", value_parser = parse_consistency)]
-    consistency: Option<ConsistencyArg>,
+    consistency: Option<v1::Consistency>,
     #[command(flatten)]
     connection: Connection,
 }
 
 async fn read_status(
     args: &Status,
-    consistency: Option<ConsistencyArg>,
+    consistency: Option<v1::Consistency>,
 ) -> Result<(v1::CircuitName, v1::StatusResponse), CommandError> {
-    let consistency = consistency.map(ConsistencyArg::to_proto);
     let read = async |name| {
         args.connection
             .call(v1::StatusRequest {
@@ -101,7 +100,7 @@ fn condition_text(circuit: &v1::Circuit, header: Option<&v1::ResponseHeader>) ->
 
 /// Adds what a node has last known to the error of a cluster without a majority.
 async fn with_last_known(args: &Status, mut error: CommandError) -> CommandError {
-    let local = timeout(ADDITION_TIMEOUT, read_status(args, Some(ConsistencyArg::Local))).await;
+    let local = timeout(ADDITION_TIMEOUT, read_status(args, Some(LOCAL))).await;
     if let (Ok(Ok((name, response))), Some(message)) = (local, &mut error.message)
         && let Some(circuit) = &response.circuit
         && format::last_known(response.header.as_ref()).is_some()
@@ -175,19 +174,14 @@ pub(crate) async fn status(args: Status) -> CommandResult {
         Some(suspended) => format!("{suspended}, and reject their calls"),
         None => format::circuit_state(circuit, now),
     };
-    let mut out = std::io::stdout().lock();
-    writeln!(out, "{}: {}", format::circuit_name(circuit.name.as_ref()), state)?;
-    print_field(
-        &mut out,
-        "condition",
-        &condition_text(circuit, response.header.as_ref()),
-    )?;
+    outln!("{}: {}", format::circuit_name(circuit.name.as_ref()), state)?;
+    print_field("condition", &condition_text(circuit, response.header.as_ref()))?;
     if let Some(since) = failing_since {
-        print_field(&mut out, "failing_since", &since)?;
+        print_field("failing_since", &since)?;
     }
     if circuit.condition_incomplete {
         let text = "the node follows too many other circuits to count these calls";
-        print_field(&mut out, "condition_incomplete", text)?;
+        print_field("condition_incomplete", text)?;
     }
     if let Some(mode) = &circuit.mode {
         let mode = format!(
@@ -195,10 +189,10 @@ pub(crate) async fn status(args: Status) -> CommandResult {
             format::mode(mode.mode()),
             format::mode_origin(mode, now)
         );
-        print_field(&mut out, "mode", &mode)?;
+        print_field("mode", &mode)?;
     }
     if let Some(incident) = &circuit.incident {
-        print_field(&mut out, "incident", &incident_text::describe(incident, now))?;
+        print_field("incident", &incident_text::describe(incident, now))?;
         for (name, measured) in [
             ("before_limit", &incident.before_limit),
             ("under_limit", &incident.under_limit),
@@ -206,7 +200,6 @@ pub(crate) async fn status(args: Status) -> CommandResult {
             if let Some(measured) = measured {
                 let length = format::duration(Duration::from_millis(measured.measured_ms));
                 print_field(
-                    &mut out,
                     name,
                     &format!("{} (measured for {length})", incident_text::goodput(measured)),
                 )?;
@@ -214,40 +207,29 @@ pub(crate) async fn status(args: Status) -> CommandResult {
         }
     }
     if let Some(hosts) = failing_hosts {
-        print_field(&mut out, "failing_hosts", &hosts)?;
+        print_field("failing_hosts", &hosts)?;
     }
-    print_field(&mut out, "generation", &circuit.generation.to_string())?;
-    print_field(&mut out, "failure_count", &circuit.failure_count.to_string())?;
+    print_field("generation", &circuit.generation.to_string())?;
+    print_field("failure_count", &circuit.failure_count.to_string())?;
     if circuit.openings_in_a_row > 0 {
-        print_field(
-            &mut out,
-            "openings_in_a_row",
-            &circuit.openings_in_a_row.to_string(),
-        )?;
+        print_field("openings_in_a_row", &circuit.openings_in_a_row.to_string())?;
     }
-    print_field(
-        &mut out,
-        "last_success",
-        &format::ago(circuit.last_success_at.as_ref(), now),
-    )?;
-    print_field(
-        &mut out,
-        "last_failure",
-        &format::ago(circuit.last_failure_at.as_ref(), now),
-    )?;
+    let ago = |time: Option<Timestamp>| format::ago(time.as_ref(), now);
+    print_field("last_success", &ago(circuit.last_success_at))?;
+    print_field("last_failure", &ago(circuit.last_failure_at))?;
     if let Some(reason) = &circuit.last_reason {
-        print_field(&mut out, "last_reason", &unicode::escape_text(reason))?;
+        print_field("last_reason", &unicode::escape_text(reason))?;
     }
     if !circuit.last_classes.is_empty() {
-        print_field(&mut out, "last_classes", &format::classes(&circuit.last_classes))?;
+        print_field("last_classes", &format::classes(&circuit.last_classes))?;
     }
     if let Some(window) = &circuit.window {
-        print_field(&mut out, "window", &format::window_figures(window))?;
+        print_field("window", &format::window_figures(window))?;
     }
     let min_reporters = circuit.policy.as_ref().map_or(0, |policy| policy.min_reporters);
     if min_reporters > 1 && circuit.reporters > 0 {
         let reporters = format!("{} of {min_reporters}", circuit.reporters);
-        print_field(&mut out, "reporters", &reporters)?;
+        print_field("reporters", &reporters)?;
     }
     let mut totals = format!(
         "{} successes, {} failures, {} ignored, {} rejected",
@@ -259,7 +241,7 @@ pub(crate) async fn status(args: Status) -> CommandResult {
     if circuit.slow_failures > 0 {
         totals += &format!(" ({} of them failed)", circuit.slow_failures);
     }
-    print_field(&mut out, "totals", &totals)?;
+    print_field("totals", &totals)?;
     if !circuit.client_errors.is_empty() {
         let counts = convert::client_errors(&circuit.client_errors);
         let statuses: Vec<_> = counts
@@ -267,38 +249,29 @@ pub(crate) async fn status(args: Status) -> CommandResult {
             .map(|(status, calls)| format!("{calls} with {status}"))
             .collect();
         let text = format!("{} of the successes: {}", counts.total(), statuses.join(", "));
-        print_field(&mut out, "client_errors", &text)?;
+        print_field("client_errors", &text)?;
     }
     if circuit.wrong_requests > 0 {
         print_field(
-            &mut out,
             "wrong_requests",
             &format!("{} of the failures", circuit.wrong_requests),
         )?;
     }
-    print_field(
-        &mut out,
-        "registered",
-        &format::ago(circuit.registered_at.as_ref(), now),
-    )?;
-    print_field(
-        &mut out,
-        "changed",
-        &format::ago(circuit.changed_at.as_ref(), now),
-    )?;
-    print_field(&mut out, "revision", &circuit.revision.to_string())?;
+    print_field("registered", &ago(circuit.registered_at))?;
+    print_field("changed", &ago(circuit.changed_at))?;
+    print_field("revision", &circuit.revision.to_string())?;
     if let Some(code) = &circuit.last_code {
         let text = format!("{code} ({})", circuit.last_meaning().replace('_', " "));
-        print_field(&mut out, "last_code", &unicode::escape_text(&text))?;
+        print_field("last_code", &unicode::escape_text(&text))?;
     }
     if !circuit.metadata.is_empty() {
-        writeln!(out, "metadata:")?;
+        outln!("metadata:")?;
         for (key, value) in &circuit.metadata {
-            print_field(&mut out, &unicode::escape_text(key), &unicode::escape_text(value))?;
+            print_field(&unicode::escape_text(key), &unicode::escape_text(value))?;
         }
     }
-    writeln!(out, "policy:")?;
-    print_policy_with_origins(&mut out, &policy, &origins)
+    outln!("policy:")?;
+    print_policy_with_origins(&policy, &origins)
 }
 
 /// The layers of the options that are set on the circuit itself. Empty if the node does not say.
@@ -312,7 +285,7 @@ async fn own_origins(
     }
     let request = v1::GetConfigRequest {
         name: Some(name),
-        consistency: Some(ConsistencyArg::Local.to_proto()),
+        consistency: Some(LOCAL),
     };
     let config = connection.call(request).await.unwrap_or_default();
     // The policy can have changed, or this node can be behind.
@@ -328,7 +301,7 @@ async fn list_kept(args: List) -> CommandResult {
     let request = v1::ListKeptRequest {
         scope: args.scope,
         page_token: String::new(),
-        consistency: args.consistency.map(ConsistencyArg::to_proto),
+        consistency: args.consistency,
     };
     let selects = |each: &v1::KeptSettings| {
         each.name
@@ -352,7 +325,7 @@ pub(crate) async fn list(args: List) -> CommandResult {
         identifier_prefix: args.prefix,
         page_size: args.page_size,
         page_token: String::new(),
-        consistency: args.consistency.map(ConsistencyArg::to_proto),
+        consistency: args.consistency,
         selector: args.select.clone(),
         conditions: condition_numbers(&args.condition.conditions),
     };
@@ -391,7 +364,7 @@ pub(crate) async fn list(args: List) -> CommandResult {
     match &args.select {
         Some(selector) if is_empty => Err(no_match(selector)),
         _ if args.connection.json => Ok(()),
-        _ if is_empty => Ok(writeln!(std::io::stdout(), "no circuits")?),
+        _ if is_empty => outln!("no circuits"),
         _ => table.print(),
     }
 }
@@ -415,7 +388,7 @@ impl JsonPages {
         let Some(printing) = self.printing.take() else {
             return Ok(());
         };
-        let internal = |panic| CommandError::new(ExitCode::General, format!("internal error: {panic}"));
+        let internal = |panic| CommandError::general(format!("internal error: {panic}"));
         printing.await.map_err(internal)?
     }
 }

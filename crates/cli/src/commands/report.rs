@@ -1,7 +1,5 @@
 //! The commands that report outcomes of calls.
 
-use std::io::Write;
-
 use brama_core::Summary;
 use brama_core::report::Order;
 use brama_proto::v1;
@@ -13,8 +11,8 @@ use crate::args::{
 use crate::connection::Connection;
 use crate::exit::{CommandError, CommandResult, ExitCode};
 use crate::lookup::names;
-use crate::output::format;
 use crate::output::json::print_json;
+use crate::output::{format, outln};
 
 /// Options of all commands that report outcomes.
 #[derive(Args, Debug)]
@@ -29,6 +27,12 @@ pub(crate) struct ReportOptions {
     /// Metadata for the event, in addition to that of the circuit; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_key_value)]
     metadata: Vec<(String, String)>,
+}
+
+impl ReportOptions {
+    fn permit_id(&self) -> Vec<u8> {
+        self.permit.clone().map_or_default(|PermitId(bytes)| bytes)
+    }
 }
 
 /// Options of the commands that report failures.
@@ -125,11 +129,7 @@ pub(crate) async fn report(args: Report) -> CommandResult {
         name: Some(name.clone()),
         generation: args.options.generation,
         summary: Some((&summary).into()),
-        permit_id: args
-            .options
-            .permit
-            .map(|PermitId(bytes)| bytes)
-            .unwrap_or_default(),
+        permit_id: args.options.permit_id(),
         reason: args.reason,
         metadata: args.options.metadata.into_iter().collect(),
         classes: class.into_iter().map(|class| (class, summary.failures)).collect(),
@@ -183,11 +183,7 @@ pub(crate) async fn success(args: Success) -> CommandResult {
     let request = v1::SuccessRequest {
         name: Some(name.clone()),
         generation: args.options.generation,
-        permit_id: args
-            .options
-            .permit
-            .map(|PermitId(bytes)| bytes)
-            .unwrap_or_default(),
+        permit_id: args.options.permit_id(),
         metadata: args.options.metadata.into_iter().collect(),
         session: None,
         slow: args.slow,
@@ -201,11 +197,7 @@ pub(crate) async fn failure(args: Failure) -> CommandResult {
     let request = v1::FailureRequest {
         name: Some(name.clone()),
         generation: args.options.generation,
-        permit_id: args
-            .options
-            .permit
-            .map(|PermitId(bytes)| bytes)
-            .unwrap_or_default(),
+        permit_id: args.options.permit_id(),
         reason: args.reason,
         metadata: args.options.metadata.into_iter().collect(),
         session: None,
@@ -255,10 +247,9 @@ fn print_result(
         ""
     };
     let name = format::circuit_name(Some(name));
-    Ok(writeln!(
-        std::io::stdout(),
+    outln!(
         "{name}: {late}{}, {} in a row",
         format::state(state),
         format::count(u64::from(failures), "failure")
-    )?)
+    )
 }

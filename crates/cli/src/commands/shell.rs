@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use clap::{Args, Command};
 use clap_complete::Shell;
 
-use crate::exit::{CommandError, CommandResult, ExitCode};
+use crate::exit::{CommandError, CommandResult};
 
 /// `brama completions ..`
 #[derive(Args, Debug)]
@@ -38,6 +38,6 @@ pub(crate) fn man(args: &Man, command: Command) -> CommandResult {
         std::fs::create_dir_all(&args.folder).and_then(|()| clap_mangen::generate_to(command, &args.folder));
     written.map_err(|error| {
         let text = format!("cannot write manual pages to {}: {error}", args.folder.display());
-        CommandError::new(ExitCode::General, text)
+        CommandError::general(text)
     })
 }

@@ -16,8 +16,8 @@ use crate::args::parse_duration;
 use crate::commands::cert::write_file;
 use crate::connection::Connection;
 use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
-use crate::output::format;
 use crate::output::json::print_json;
+use crate::output::{format, outln, print_lines};
 use crate::unicode;
 
 /// `brama token ..`
@@ -150,7 +150,7 @@ async fn create(args: Create) -> CommandResult {
         return print_json(&response);
     }
     if !response.secret.is_empty() {
-        writeln!(std::io::stdout(), "{}", response.secret)?;
+        outln!("{}", response.secret)?;
     }
     Ok(())
 }
@@ -175,9 +175,7 @@ fn check_writable(path: &Path) -> CommandResult {
 /// Connects to the node with this configuration, as the owner of its data directory.
 fn use_owner_token(connection: &mut Connection, file: Option<PathBuf>) -> CommandResult {
     let loaded = config::load(&Sources::of_process(file, Vec::new()));
-    let config = loaded
-        .map_err(|error| CommandError::usage(error.to_string()))?
-        .config;
+    let config = loaded.map_err(CommandError::invalid)?.config;
     let security = config.security.ok_or_else(|| {
         let text = "the configuration has no [security], so the node does not check tokens";
         CommandError::usage(text).with_hint("docs/operate/security.md says how to switch a cluster to tokens")
@@ -239,11 +237,7 @@ pub(super) fn print_table(tokens: &[v1::Token]) -> CommandResult {
                 true => format!("{} (certificate)", token.name),
                 false => token.name.clone(),
             },
-            token
-                .role()
-                .as_str_name()
-                .trim_start_matches("ACCESS_ROLE_")
-                .to_lowercase(),
+            format::role(token),
             if scopes.is_empty() {
                 "all".to_owned()
             } else {
@@ -264,11 +258,7 @@ pub(super) fn print_table(tokens: &[v1::Token]) -> CommandResult {
         ];
         table.add_row(&row[..columns]);
     }
-    let mut out = std::io::stdout().lock();
-    for line in format::table_lines(&table) {
-        writeln!(out, "{line}")?;
-    }
-    Ok(())
+    print_lines(format::table_lines(&table))
 }
 
 async fn revoke(args: Revoke) -> CommandResult {
@@ -284,10 +274,7 @@ async fn revoke(args: Revoke) -> CommandResult {
         return Err(CommandError::new(ExitCode::NotFound, text)
             .with_hint("`brama token list` shows the tokens that are still valid"));
     }
-    if args.connection.json {
-        return print_json(&response);
-    }
-    Ok(writeln!(std::io::stdout(), "revoked")?)
+    args.connection.print(&response, "revoked")
 }
 
 /// Parses how long a token is valid.

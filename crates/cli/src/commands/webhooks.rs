@@ -1,6 +1,6 @@
 //! The commands of `brama webhook`, which manage the receivers of incidents.
 
-use std::io::{BufRead as _, Read as _, Write as _};
+use std::io::{BufRead as _, Read as _};
 use std::time::Duration;
 
 use brama_core::webhook::MAX_URL_BYTES;
@@ -11,8 +11,7 @@ use crate::args::caller::{self, CallerArgs};
 use crate::args::parse_milliseconds;
 use crate::args::selector::{parse_standing_selector, visible};
 use crate::connection::Connection;
-use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
-use crate::output::json::{Named, print_json};
+use crate::exit::{CommandError, CommandResult, eprint_line};
 use crate::output::{format, print_table};
 
 const ROUTING_KEY_CHARACTERS: usize = 32;
@@ -108,16 +107,12 @@ pub(crate) async fn run(command: Webhook) -> CommandResult {
         Webhook::Add(args) => add(*args).await,
         Webhook::List(connection) => list(&connection).await,
         Webhook::Test(args) => test(args).await,
-        Webhook::Pause(Change {
-            name,
-            caller,
-            connection,
-        }) => {
-            let (actor, origin) = (caller.actor(), caller::origin());
-            let response = connection
-                .call(v1::PauseWebhookRequest { name, actor, origin })
-                .await?;
-            print_done(&connection, &response, "paused")
+        Webhook::Pause(change) => {
+            let (name, actor, origin) = (change.name, change.caller.actor(), caller::origin());
+            let request = v1::PauseWebhookRequest { name, actor, origin };
+            change
+                .connection
+                .print(&change.connection.call(request).await?, "paused")
         }
         Webhook::Resume(Resume { drop_backlog, change }) => {
             let request = v1::ResumeWebhookRequest {
@@ -126,11 +121,9 @@ pub(crate) async fn run(command: Webhook) -> CommandResult {
                 actor: change.caller.actor(),
                 origin: caller::origin(),
             };
-            print_done(
-                &change.connection,
-                &change.connection.call(request).await?,
-                "resumed",
-            )
+            change
+                .connection
+                .print(&change.connection.call(request).await?, "resumed")
         }
         Webhook::Remove(Change {
             name,
@@ -153,15 +146,8 @@ pub(crate) async fn run(command: Webhook) -> CommandResult {
             } else {
                 "there is no such webhook"
             };
-            print_done(&connection, &response, text)
+            connection.print(&response, text)
         }
-    }
-}
-
-fn print_done(connection: &Connection, response: &impl Named, text: &str) -> CommandResult {
-    match connection.json {
-        true => print_json(response),
-        false => Ok(writeln!(std::io::stdout(), "{text}")?),
     }
 }
 
@@ -198,7 +184,7 @@ async fn add(args: Add) -> CommandResult {
     if !args.connection.json {
         eprint_line("added; its messages are signed with this secret, which is shown only now:");
     }
-    print_done(&args.connection, &response, &response.secret)
+    args.connection.print(&response, &response.secret)
 }
 
 /// The argument, or for `-` the next line of standard input.
@@ -220,7 +206,7 @@ fn or_read(argument: String, what: &str) -> Result<String, CommandError> {
 async fn list(connection: &Connection) -> CommandResult {
     let response = connection.call(v1::ListWebhooksRequest::default()).await?;
     if connection.json || response.webhooks.is_empty() {
-        return print_done(connection, &response, "no webhooks");
+        return connection.print(&response, "no webhooks");
     }
     let now = format::cluster_time(response.header.as_ref());
     let row = |webhook: &v1::Webhook| {
@@ -272,13 +258,10 @@ async fn test(args: Test) -> CommandResult {
         .call(v1::TestWebhookRequest { name: args.name })
         .await?;
     if args.connection.json || response.delivered {
-        print_done(&args.connection, &response, "delivered")?;
+        args.connection.print(&response, "delivered")?;
     }
     match response.problem {
-        Some(problem) => Err(CommandError::new(
-            ExitCode::General,
-            format!("not delivered: {problem}"),
-        )),
+        Some(problem) => Err(CommandError::general(format!("not delivered: {problem}"))),
         None => Ok(()),
     }
 }

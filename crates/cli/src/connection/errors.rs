@@ -79,16 +79,16 @@ pub(crate) fn to_command_error(status: &Status, idempotency: Idempotency) -> Com
         (_, Code::InvalidArgument) => CommandError::new(ExitCode::Usage, with_fields(status)),
         // Nodes always send a reason with this code. Without one, it comes from the gRPC library.
         (None, Code::OutOfRange) if reason.is_empty() => {
-            CommandError::new(ExitCode::General, format!("a message is too large: {message}"))
+            CommandError::general(format!("a message is too large: {message}"))
         }
         (reason, code) => match effect(status) {
             Effect::NotApplied => not_applied(reason, message),
             Effect::Unknown if must_be_known(idempotency) => unknown_outcome(reason, message),
             _ if is_connection_error(status) => no_response(idempotency, message),
             _ if matches!(code, Code::FailedPrecondition | Code::ResourceExhausted) => {
-                CommandError::new(ExitCode::General, message)
+                CommandError::general(message)
             }
-            _ => CommandError::new(ExitCode::General, format!("{message} ({code:?})")),
+            _ => CommandError::general(format!("{message} ({code:?})")),
         },
     }
 }

@@ -17,14 +17,7 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// "web-3 (checkout, suspended), web-1 (checkout); 30 replicas call it". `None`: no replica that
 /// names itself has failed, or the nodes do not say.
 pub(crate) async fn failing_hosts(connection: &Connection, name: v1::CircuitName) -> Option<String> {
-    let request = v1::ListCallersRequest {
-        name: Some(name),
-        limit: MAX_NAMED,
-    };
-    let response = timeout(LOOKUP_TIMEOUT, connection.call(request))
-        .await
-        .ok()?
-        .ok()?;
+    let response = callers(connection, name).await?;
     response
         .failing
         .iter()
@@ -39,17 +32,19 @@ pub(crate) async fn failing_hosts(connection: &Connection, name: v1::CircuitName
     ))
 }
 
-/// The hosts of the first suspended clients of a circuit. Empty if the nodes do not say.
-pub(crate) async fn suspended_hosts(connection: &Connection, name: v1::CircuitName) -> Vec<String> {
+async fn callers(connection: &Connection, name: v1::CircuitName) -> Option<v1::ListCallersResponse> {
     let request = v1::ListCallersRequest {
         name: Some(name),
         limit: MAX_NAMED,
     };
     let response = timeout(LOOKUP_TIMEOUT, connection.call(request)).await;
-    let failing = response
-        .into_iter()
-        .flatten()
-        .flat_map(|response| response.failing);
+    response.ok()?.ok()
+}
+
+/// The hosts of the first suspended clients of a circuit. Empty if the nodes do not say.
+pub(crate) async fn suspended_hosts(connection: &Connection, name: v1::CircuitName) -> Vec<String> {
+    let response = callers(connection, name).await;
+    let failing = response.into_iter().flat_map(|response| response.failing);
     let suspended: Vec<_> = failing.filter(|client| client.suspect).collect();
     // A row has little room, so only replicas of the same host get their process ids.
     let name = |client: &v1::Client| match suspended.iter().filter(|other| other.host == client.host).count()

@@ -9,7 +9,7 @@ use brama_core::limits::MAX_NAME_BYTES;
 use brama_proto::v1;
 use tokio::time::timeout;
 
-use crate::args::{ConsistencyArg, selector, shell_args};
+use crate::args::{LINEARIZABLE, LOCAL, selector, shell_args};
 use crate::connection::Connection;
 use crate::exit::{CommandError, ExitCode, eprint_line};
 use crate::output::format;
@@ -49,7 +49,7 @@ pub(crate) async fn resolve(
         return Ok(typed);
     }
     let found = find(&typed, async |name| {
-        settings(connection, name, ConsistencyArg::Linearizable).await
+        settings(connection, name, LINEARIZABLE).await
     })
     .await?;
     Ok(found.map_or(typed, |(name, _)| name))
@@ -59,18 +59,18 @@ pub(crate) async fn resolve(
 async fn settings(
     connection: &Connection,
     name: v1::CircuitName,
-    consistency: ConsistencyArg,
+    consistency: v1::Consistency,
 ) -> Result<v1::GetConfigResponse, CommandError> {
     let request = v1::GetConfigRequest {
         name: Some(name),
-        consistency: Some(consistency.to_proto()),
+        consistency: Some(consistency),
     };
     connection.call(request).await
 }
 
 /// What to tell a user who has typed a name that is not registered.
 async fn hint(connection: &Connection, typed: &v1::CircuitName) -> Option<String> {
-    let read = async |name| settings(connection, name, ConsistencyArg::Local).await;
+    let read = async |name| settings(connection, name, LOCAL).await;
     match timeout(HINT_TIMEOUT, find(typed, read)).await {
         Ok(Ok(Ok((name, found)))) if found.removed_at.is_some() => Some(format!(
             "the cleanup has removed this idle circuit, and its settings are kept: `brama policy {}` shows them",
@@ -88,11 +88,7 @@ pub(crate) async fn to_follow(
     if typed.scope.is_some() && readings(&typed).len() == 1 {
         return Ok(typed);
     }
-    if let Ok((name, ())) = find(&typed, async |name| {
-        status(connection, name, ConsistencyArg::Local).await
-    })
-    .await?
-    {
+    if let Ok((name, ())) = find(&typed, async |name| status(connection, name, LOCAL).await).await? {
         return Ok(name);
     }
     if let Some(hint) = other_scopes(connection, &typed).await {
@@ -108,7 +104,7 @@ pub(crate) async fn check_known(
     name: v1::CircuitName,
     since_ms: u64,
 ) -> Result<(), CommandError> {
-    let missing = match status(connection, name.clone(), ConsistencyArg::Local).await {
+    let missing = match status(connection, name.clone(), LOCAL).await {
         Err(error) if error.code == ExitCode::NotFound => error,
         result => return result,
     };
@@ -124,11 +120,11 @@ pub(crate) async fn check_known(
 async fn status(
     connection: &Connection,
     name: v1::CircuitName,
-    consistency: ConsistencyArg,
+    consistency: v1::Consistency,
 ) -> Result<(), CommandError> {
     let request = v1::StatusRequest {
         name: Some(name),
-        consistency: Some(consistency.to_proto()),
+        consistency: Some(consistency),
     };
     connection.call(request).await.map(drop)
 }
@@ -199,7 +195,7 @@ async fn other_scopes(connection: &Connection, typed: &v1::CircuitName) -> Optio
             identifier: Some(selector::literal(&identifier)),
             ..Default::default()
         }),
-        consistency: Some(ConsistencyArg::Local.to_proto()),
+        consistency: Some(LOCAL),
         ..Default::default()
     };
     let page = timeout(HINT_TIMEOUT, connection.call(request)).await.ok()?.ok()?;

@@ -171,11 +171,7 @@ fn of_subtype(event: &v1::Event) -> Option<String> {
 
 /// "token deploy: operate for shop-*".
 fn token(token: &v1::Token) -> String {
-    let role = token
-        .role()
-        .as_str_name()
-        .trim_start_matches("ACCESS_ROLE_")
-        .to_lowercase();
+    let role = super::format::role(token);
     let scopes = token.scopes.iter().map(|scope| match scope.as_str() {
         "" => "circuits without a scope".to_owned(),
         scope => unicode::escape_text(scope).into_owned(),
@@ -314,7 +310,7 @@ fn open_period(event: &v1::Event) -> Option<Duration> {
     between(event.time.as_ref(), event.expires_at.as_ref())
 }
 
-fn between(from: Option<&Timestamp>, to: Option<&Timestamp>) -> Option<Duration> {
+pub(crate) fn between(from: Option<&Timestamp>, to: Option<&Timestamp>) -> Option<Duration> {
     let duration = system_time(to?).duration_since(system_time(from?));
     Some(duration.unwrap_or_default())
 }

@@ -19,18 +19,10 @@ use crate::unicode;
 /// `identifier`, or `scope / identifier`.
 pub(crate) fn circuit_name(name: Option<&v1::CircuitName>) -> String {
     match name {
-        Some(v1::CircuitName {
-            scope: Some(scope),
-            identifier,
-        }) => format!(
-            "{} / {}",
-            unicode::escape_name(scope),
-            unicode::escape_name(identifier)
-        ),
-        Some(v1::CircuitName {
-            scope: None,
-            identifier,
-        }) => unicode::escape_name(identifier).into_owned(),
+        Some(name) => match (name.scope.as_deref(), unicode::escape_name(&name.identifier)) {
+            (Some(scope), identifier) => format!("{} / {identifier}", unicode::escape_name(scope)),
+            (None, identifier) => identifier.into_owned(),
+        },
         None => "(all circuits)".to_owned(),
     }
 }
@@ -185,10 +177,9 @@ fn closed_state(circuit: &v1::Circuit, policy: &v1::EffectivePolicy, now: System
     }
     match (circuit.failure_count, policy.max_attempts) {
         (0, _) => {}
-        (failures, _) if policy.adaptive => {
+        (failures, max) if policy.adaptive || max == u32::MAX => {
             text += &format!(", {} in a row", count(failures.into(), "failure"))
         }
-        (failures, u32::MAX) => text += &format!(", {} in a row", count(failures.into(), "failure")),
         (failures, max) => text += &format!(", {failures} of {max} failures in a row"),
     }
     let has_problems =
@@ -295,6 +286,12 @@ pub(crate) fn classes(classes: &BTreeMap<String, u64>) -> String {
         .map(|(class, failures)| format!("{}: {failures}", unicode::escape_text(class)))
         .collect();
     classes.join(", ")
+}
+
+/// The role of a token, as `--role` takes it.
+pub(crate) fn role(token: &v1::Token) -> String {
+    let name = token.role().as_str_name();
+    name.trim_start_matches("ACCESS_ROLE_").to_lowercase()
 }
 
 /// A rounded share: 52%.

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use brama_proto::{json, v1};
 
-use crate::exit::{CommandError, CommandResult, ExitCode};
+use crate::exit::{CommandError, CommandResult};
 
 /// A message with its name in `brama.v1`.
 pub(crate) trait Named: prost::Message {
@@ -64,7 +64,7 @@ fn print_between<'a, M: Named + 'a>(
     for message in messages {
         lines.extend(before.as_bytes());
         let written = json::write_message(M::NAME, message, &mut lines);
-        written.map_err(|error| CommandError::new(ExitCode::General, format!("internal error: {error}")))?;
+        written.map_err(|error| CommandError::general(format!("internal error: {error}")))?;
         lines.extend(after.as_bytes());
     }
     let mut out = std::io::stdout().lock();

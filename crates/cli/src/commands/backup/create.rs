@@ -16,10 +16,10 @@ use tonic::Status;
 use super::messages::{failed, progress_bar, time_text};
 use super::source::{Choice, is_standard_input, warn_without_majority};
 use super::summary::Summary;
-use crate::args::{ConsistencyArg, parse_consistency};
+use crate::args::parse_consistency;
 use crate::commands::serve::Signals;
 use crate::connection::{Connection, errors};
-use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
+use crate::exit::{CommandError, CommandResult, eprint_line};
 use crate::unicode;
 
 /// How long a busy node may take for the next part of a backup.
@@ -37,7 +37,7 @@ pub(crate) struct Create {
     history: bool,
     /// linearizable (the default), local (works without a majority), or at-least=REVISION
     #[arg(long, value_name = "LEVEL", value_parser = parse_consistency)]
-    consistency: Option<ConsistencyArg>,
+    consistency: Option<v1::Consistency>,
     /// Copy and verify this backup instead of asking a node: a file, the newest sound one in a
     /// folder, or - for standard input
     #[arg(long, value_name = "FILE|DIR", conflicts_with_all = ["history", "consistency"])]
@@ -82,7 +82,7 @@ pub(crate) async fn create(args: Create) -> CommandResult {
     };
     tokio::select! {
         done = fill => done?,
-        _ = signals.next() => return Err(CommandError::new(ExitCode::General, "interrupted: no backup was written")),
+        _ = signals.next() => return Err(CommandError::general("interrupted: no backup was written")),
     }
     let unchanged = format!("{} is as it was", args.file.display());
     let Published { backup, kept } = draft
@@ -172,18 +172,13 @@ async fn copy_in(from: &Path, to: &Path, out: &mut impl Write) -> CommandResult 
 }
 
 fn cannot(action: &'static str, path: &Path) -> impl Fn(io::Error) -> CommandError {
-    move |error| {
-        CommandError::new(
-            ExitCode::General,
-            format!("cannot {action} {}: {error}", path.display()),
-        )
-    }
+    move |error| CommandError::general(format!("cannot {action} {}: {error}", path.display()))
 }
 
 async fn download(args: &Create, out: &mut impl Write) -> CommandResult {
     let request = v1::BackupRequest {
         with_history: args.history,
-        consistency: args.consistency.map(ConsistencyArg::to_proto),
+        consistency: args.consistency,
     };
     let open = async |channel| {
         let mut request = tonic::Request::new(request);

@@ -1,6 +1,5 @@
 //! The command `discard`, for containers that have no `rm`.
 
-use std::io::Write as _;
 use std::path::PathBuf;
 
 use brama_node::backup::{self, StoppedNode};
@@ -9,6 +8,7 @@ use clap::Args;
 use super::messages::failed;
 use super::summary::Summary;
 use crate::exit::{CommandError, CommandResult};
+use crate::output::outln;
 
 /// `brama discard ..`
 #[derive(Args, Debug)]
@@ -39,5 +39,5 @@ pub(crate) fn discard(args: &Discard) -> CommandResult {
         ));
     }
     backup::discard(&args.path).map_err(failed)?;
-    Ok(writeln!(std::io::stdout(), "deleted the data in {path}")?)
+    outln!("deleted the data in {path}")
 }

@@ -1,6 +1,5 @@
 //! The command `inspect`.
 
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use brama_core::Machine;
@@ -15,7 +14,7 @@ use super::source::{check_input, is_standard_input, warn_without_majority};
 use super::summary::Summary;
 use crate::commands::{kept, profiles, tokens};
 use crate::exit::{CommandError, CommandResult};
-use crate::output::{CircuitTable, json, print_policy};
+use crate::output::{CircuitTable, json, outln, print_policy};
 
 const PAGE_CIRCUITS: usize = 1000;
 
@@ -106,22 +105,21 @@ fn print_tables(machine: &Machine) -> CommandResult {
         cluster_time: Some(convert::timestamp(machine.time())),
         ..Default::default()
     });
-    let mut out = std::io::stdout();
-    writeln!(out, "\npolicy of the cluster")?;
-    print_policy(&mut out, &(&machine.global_config().1).into())?;
+    outln!("\npolicy of the cluster")?;
+    print_policy(&(&machine.global_config().1).into())?;
     if !tokens.is_empty() {
-        writeln!(out)?;
+        outln!()?;
         tokens::print_table(&tokens)?;
     }
     if !profiles.is_empty() {
-        writeln!(out)?;
+        outln!()?;
         profiles::print_table(&v1::ListProfilesResponse {
             header: header.clone(),
             profiles,
         })?;
     }
     if machine.circuit_count() > 0 {
-        writeln!(out)?;
+        outln!()?;
         let mut table = CircuitTable::default();
         pages(machine).for_each(|page| table.add(&page, header.as_ref()));
         table.print()?;
@@ -130,6 +128,6 @@ fn print_tables(machine: &Machine) -> CommandResult {
     if kept.is_empty() {
         return Ok(());
     }
-    writeln!(out, "\nkept settings of removed circuits")?;
+    outln!("\nkept settings of removed circuits")?;
     kept::print(&kept, header.as_ref())
 }

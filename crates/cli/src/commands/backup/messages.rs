@@ -4,7 +4,7 @@ use brama_core::ClusterTime;
 use brama_proto::convert;
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
-use crate::exit::{CommandError, ExitCode, with_causes};
+use crate::exit::{CommandError, with_causes};
 use crate::output::format;
 
 const BAR_STEPS: u64 = 1000;
@@ -22,7 +22,7 @@ pub(super) fn progress_bar(action: &'static str) -> impl FnMut(f64) {
 }
 
 pub(super) fn failed(error: impl std::error::Error) -> CommandError {
-    CommandError::new(ExitCode::General, with_causes(&error))
+    CommandError::general(with_causes(&error))
 }
 
 pub(super) fn time_text(time: ClusterTime) -> String {

@@ -1,6 +1,5 @@
 //! The commands `restore` and `recover`.
 
-use std::io::Write as _;
 use std::path::PathBuf;
 
 use brama_core::format::snapshot::Frozen;
@@ -16,7 +15,8 @@ use super::settings;
 use super::source::{Choice, warn_without_majority};
 use super::summary::Summary;
 use crate::commands::config::ConfigArgs;
-use crate::exit::{CommandError, CommandResult, ExitCode, eprint_line};
+use crate::exit::{CommandError, CommandResult, eprint_line};
+use crate::output::outln;
 use crate::process;
 
 /// `brama restore ..`
@@ -93,9 +93,7 @@ pub(crate) async fn restore(args: Restore) -> CommandResult {
 async fn check_no_majority(config: &Config, old: &[OldMember]) -> Result<bool, CommandError> {
     match backup::serving_majority(config, old).await {
         Ok(None) => Ok(true),
-        Ok(Some(advice)) => {
-            Err(CommandError::new(ExitCode::General, advice).with_hint("nothing was changed"))
-        }
+        Ok(Some(advice)) => Err(CommandError::general(advice).with_hint("nothing was changed")),
         // The certificates may be put in place later. The node checks again when it starts.
         Err(error) => {
             eprint_line(&format!(
@@ -129,9 +127,8 @@ fn begin_empty(config: &Config, as_json: bool) -> CommandResult {
 }
 
 fn print_next_step(config: &Config) -> CommandResult {
-    let (node, mut out) = (&config.node, std::io::stdout().lock());
-    writeln!(
-        out,
+    let node = &config.node;
+    outln!(
         "\nNode {} creates the new cluster from {}.",
         node.id,
         node.data_dir.display()
@@ -143,7 +140,7 @@ fn print_next_step(config: &Config) -> CommandResult {
              Then start all other nodes with empty data directories."
         }
     };
-    Ok(writeln!(out, "{step}")?)
+    outln!("{step}")
 }
 
 pub(crate) async fn recover(args: Recover) -> CommandResult {
@@ -183,10 +180,11 @@ pub(crate) async fn recover(args: Recover) -> CommandResult {
 }
 
 async fn check_survivor(node: &StoppedNode, config: &Config) -> CommandResult {
-    let refused = |text| CommandError::new(ExitCode::General, text);
     if let Some(why) = &node.out_of_service {
-        return Err(refused(format!("this node is out of service: {why}"))
-            .with_hint("use another node or a backup; --force uses this data anyway"));
+        return Err(
+            CommandError::general(format!("this node is out of service: {why}"))
+                .with_hint("use another node or a backup; --force uses this data anyway"),
+        );
     }
     let running = backup::running_members(node, config).await.map_err(failed)?;
     if running.is_empty() {
@@ -196,7 +194,7 @@ async fn check_survivor(node: &StoppedNode, config: &Config) -> CommandResult {
         .iter()
         .map(|(id, address)| format!("node {id} at {address}"))
         .collect();
-    Err(refused(format!("the old cluster still responds: {}", running.join(", "))).with_hint(
+    Err(CommandError::general(format!("the old cluster still responds: {}", running.join(", "))).with_hint(
         "if it has a majority, replace the lost node instead. Otherwise stop all old nodes, and recover from the one for \
          which `brama inspect` shows the highest revision. --force skips this check",
     ))
@@ -217,17 +215,13 @@ fn explain(
     let machine = state.reader();
     if !as_json {
         print_next_step(&loaded.config)?;
-        let mut out = std::io::stdout().lock();
         if machine.webhooks().iter().len() > 0 {
-            writeln!(
-                out,
-                "All webhooks are paused: resume each with `brama webhook resume NAME`."
-            )?;
+            outln!("All webhooks are paused: resume each with `brama webhook resume NAME`.")?;
         }
         if machine.feature_level() < FeatureLevel::NEWEST {
-            writeln!(out, "Then raise the feature level with `brama cluster upgrade`.")?;
+            outln!("Then raise the feature level with `brama cluster upgrade`.")?;
         }
-        writeln!(out)?;
+        outln!()?;
     }
     for note in settings::notes(loaded, &machine) {
         eprint_line(&note);

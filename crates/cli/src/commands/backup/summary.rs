@@ -1,6 +1,5 @@
 //! The summary of a backup or a data directory, which several commands print.
 
-use std::io::Write as _;
 use std::path::Path;
 
 use brama_core::ClusterTime;
@@ -10,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::messages::time_text;
 use crate::exit::CommandResult;
-use crate::output::print_field;
+use crate::output::{outln, print_field};
 use crate::unicode;
 
 /// What a backup or a data directory has, as named values.
@@ -91,17 +90,16 @@ impl Summary {
     }
 
     pub(super) fn print(&self, as_json: bool) -> CommandResult {
-        let mut out = std::io::stdout().lock();
         if as_json {
             let fields = self
                 .0
                 .iter()
                 .map(|(name, value)| ((*name).to_owned(), value.clone()));
-            return Ok(writeln!(out, "{}", Value::from(fields.collect::<Map<_, _>>()))?);
+            return outln!("{}", Value::from(fields.collect::<Map<_, _>>()));
         }
         self.0
             .iter()
-            .try_for_each(|(name, _)| print_field(&mut out, name, &self.text(name)))
+            .try_for_each(|(name, _)| print_field(name, &self.text(name)))
     }
 }
 

@@ -19,7 +19,8 @@ use super::messages::{failed, progress_bar};
 use super::source::{Choice, warn_without_majority};
 use super::summary::Summary;
 use crate::commands::serve::Signals;
-use crate::exit::{CommandError, CommandResult, ExitCode};
+use crate::exit::{CommandError, CommandResult};
+use crate::output::outln;
 use crate::{process, unicode};
 
 /// Long, because a part of the node that still runs could write into the deleted directory.
@@ -46,8 +47,7 @@ pub(crate) struct TryBackup {
 pub(crate) async fn try_backup(args: TryBackup) -> CommandResult {
     process::create_private_files();
     let file = args.choice.resolve(&args.file)?;
-    let general =
-        |action: &str, error| CommandError::new(ExitCode::General, format!("cannot {action}: {error}"));
+    let general = |action: &str, error| CommandError::general(format!("cannot {action}: {error}"));
     let folder = tempfile::Builder::new()
         .prefix("brama-copy-")
         .tempdir()
@@ -81,7 +81,7 @@ pub(crate) async fn try_backup(args: TryBackup) -> CommandResult {
     };
     let result = tokio::select! {
         result = serve => result,
-        message = node.failed() => Err(CommandError::new(ExitCode::General, format!("the copy has failed: {message}"))),
+        message = node.failed() => Err(CommandError::general(format!("the copy has failed: {message}"))),
         _ = signals.next() => Ok(()),
     };
     node.stop(STOP_TIMEOUT).await;
@@ -117,10 +117,8 @@ fn print_ready(mut summary: Summary, endpoint: SocketAddr, token: &str, as_json:
     summary.set("endpoint", json!(endpoint));
     summary.set("token", json!(token));
     summary.print(as_json)?;
-    let mut out = std::io::stdout().lock();
     if !as_json {
-        writeln!(
-            out,
+        outln!(
             "\nThe copy is ready. It accepts only this token, and its webhooks send nothing.\n\
              Open http://{endpoint} in a browser and sign in, or try this in another terminal:\n\n  \
              unset {CLIENT_VARIABLES}\n  export BRAMA_ENDPOINTS={endpoint}\n  \
@@ -128,5 +126,5 @@ fn print_ready(mut summary: Summary, endpoint: SocketAddr, token: &str, as_json:
              Press Ctrl-C to stop it and delete its data."
         )?;
     }
-    Ok(out.flush()?)
+    Ok(std::io::stdout().flush()?)
 }

@@ -1,13 +1,12 @@
 //! Prints what `apply` changes. Lines begin with `+`, `-` or `!`, so a pull request shows them in
 //! colour as the language `diff`.
 
-use std::io::Write;
-
 use brama_proto::v1;
 
 use super::effects;
 use crate::exit::{CommandResult, eprint_line};
 use crate::output::format::circuit_name;
+use crate::output::outln;
 use crate::unicode::{escape_name, escape_text};
 
 /// For `diff`. Without differences, standard output stays empty. `fail_on_manual`: values that are
@@ -20,7 +19,7 @@ pub(super) fn print_differences(response: &v1::ApplyPoliciesResponse, fail_on_ma
         .filter(|_| fail_on_manual)
         .map_or(&[][..], |effects| &effects.manual);
     for values in manual {
-        writeln!(std::io::stdout(), "! {}", effects::manual(values))?;
+        outln!("! {}", effects::manual(values))?;
     }
     if !different.is_empty() || effects.is_some_and(|effects| effects.changed_circuits > 0) {
         print_entries(
@@ -46,11 +45,7 @@ pub(super) fn print_differences(response: &v1::ApplyPoliciesResponse, fail_on_ma
 pub(super) fn print_applied(response: &v1::ApplyPoliciesResponse) -> CommandResult {
     let entries: Vec<_> = changed(response).collect();
     if entries.is_empty() {
-        writeln!(
-            std::io::stdout(),
-            "nothing to change, {} unchanged",
-            response.unchanged
-        )?;
+        outln!("nothing to change, {} unchanged", response.unchanged)?;
     } else {
         let effects = response.effects.as_ref();
         print_entries(
@@ -75,24 +70,19 @@ fn print_entries(
     verbs: [&str; 3],
     unchanged: u64,
 ) -> CommandResult {
-    let mut out = std::io::BufWriter::new(std::io::stdout().lock());
+    let mut lines = Vec::new();
     for entry in entries {
-        writeln!(out, "{}", heading(entry))?;
-        for option in &entry.options {
-            writeln!(out, "{}", option_line(option))?;
-        }
+        lines.push(heading(entry));
+        lines.extend(entry.options.iter().map(option_line));
     }
-    for line in effects.into_iter().flat_map(effects::change_lines) {
-        writeln!(out, "{line}")?;
-    }
+    lines.extend(effects.into_iter().flat_map(effects::change_lines));
     let [added, changed, removed] = ["add", "change", "remove"]
         .map(|action| entries.iter().filter(|entry| entry.action == action).count());
     let [add, change, remove] = verbs;
-    writeln!(
-        out,
+    lines.push(format!(
         "{added} {add}, {changed} {change}, {removed} {remove}, {unchanged} unchanged"
-    )?;
-    Ok(out.flush()?)
+    ));
+    outln!("{}", lines.join("\n"))
 }
 
 /// `+ circuit shop / payment_api (owner shop, not registered yet)`.

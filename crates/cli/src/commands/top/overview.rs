@@ -8,7 +8,7 @@ use futures::future::{join, join_all};
 
 use super::args::Top;
 use super::nodes;
-use crate::args::{ConsistencyArg, condition_numbers, selector};
+use crate::args::{LINEARIZABLE, LOCAL, condition_numbers, selector};
 use crate::commands::cluster;
 use crate::exit::{CommandError, ExitCode};
 use crate::lookup::hosts;
@@ -52,7 +52,7 @@ impl Overview {
             listed => listed?,
         };
         let last_known = format::last_known(page.header.as_ref());
-        let is_known = matches!(consistency, ConsistencyArg::Linearizable) && last_known.is_none();
+        let is_known = consistency == LINEARIZABLE && last_known.is_none();
         let when = last_known.unwrap_or_else(|| "a moment ago".to_owned());
         if !is_known {
             let id = page.header.as_ref().map_or(0, |header| header.node_id);
@@ -129,15 +129,15 @@ impl Overview {
 async fn list_somehow(
     args: &Top,
     has_leader: bool,
-) -> Result<(v1::ListResponse, ConsistencyArg), CommandError> {
+) -> Result<(v1::ListResponse, v1::Consistency), CommandError> {
     if has_leader {
-        match list(args, ConsistencyArg::Linearizable).await {
+        match list(args, LINEARIZABLE).await {
             // The majority was lost just now.
             Err(error) if matches!(error.code, ExitCode::Unavailable) => {}
-            result => return Ok((result?, ConsistencyArg::Linearizable)),
+            result => return Ok((result?, LINEARIZABLE)),
         }
     }
-    Ok((list(args, ConsistencyArg::Local).await?, ConsistencyArg::Local))
+    Ok((list(args, LOCAL).await?, LOCAL))
 }
 
 /// The tenths of the calls of a failing circuit that fail, are slow or are rejected.
@@ -181,13 +181,13 @@ fn wanted(args: &Top) -> Vec<Condition> {
 }
 
 /// The circuits in the [`wanted`] conditions.
-async fn list(args: &Top, consistency: ConsistencyArg) -> Result<v1::ListResponse, CommandError> {
+async fn list(args: &Top, consistency: v1::Consistency) -> Result<v1::ListResponse, CommandError> {
     let read = |conditions: &[Condition]| {
         args.connection.call(v1::ListRequest {
             scope: args.scope.clone(),
             conditions: condition_numbers(conditions),
             page_size: MAX_CIRCUITS,
-            consistency: Some(consistency.to_proto()),
+            consistency: Some(consistency),
             ..Default::default()
         })
     };
