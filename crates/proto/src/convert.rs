@@ -3,6 +3,43 @@
 //! Conversions to core types check all values. The errors name the field by its path in the
 //! message.
 
+/// Implements `From` for a struct whose fields have the same names and types as those of another.
+/// `A => B` converts in one direction, and `A, B` in both.
+macro_rules! same_fields {
+    ($from:ty => $to:ty { $($field:ident),* }) => {
+        impl From<&$from> for $to {
+            fn from(value: &$from) -> Self {
+                Self { $($field: value.$field),* }
+            }
+        }
+
+        impl From<$from> for $to {
+            fn from(value: $from) -> Self {
+                Self::from(&value)
+            }
+        }
+    };
+    ($own:ty, $message:ty { $($field:ident),* }) => {
+        same_fields!($own => $message { $($field),* });
+        same_fields!($message => $own { $($field),* });
+    };
+}
+
+/// Implements `From` for an enum whose variants have the same names as those of another. `else`
+/// names the value for variants that the protocol does not have yet.
+macro_rules! same_variants {
+    ($from:ident => $to:ty { $($variant:ident),* } $(else $other:ident)?) => {
+        impl From<$from> for $to {
+            fn from(value: $from) -> Self {
+                match value {
+                    $($from::$variant => Self::$variant,)*
+                    $(_ => Self::$other,)?
+                }
+            }
+        }
+    };
+}
+
 mod access;
 mod condition;
 mod control;

@@ -56,18 +56,7 @@ fn role_named(number: i32) -> Option<Role> {
     roles.find(|role| i32::from(v1::AccessRole::from(*role)) == number)
 }
 
-impl From<Role> for v1::AccessRole {
-    fn from(role: Role) -> Self {
-        match role {
-            Role::Observe => Self::Observe,
-            Role::Report => Self::Report,
-            Role::Operate => Self::Operate,
-            Role::Admin => Self::Admin,
-            // Roles that this protocol does not have yet.
-            _ => Self::Unspecified,
-        }
-    }
-}
+same_variants! { Role => v1::AccessRole { Observe, Report, Operate, Admin } else Unspecified }
 
 impl From<&TokenInfo> for v1::Token {
     fn from(token: &TokenInfo) -> Self {

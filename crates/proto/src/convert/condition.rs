@@ -8,18 +8,7 @@ use brama_core::status::state::StateName;
 use super::{mode_named, shedding, state_named};
 use crate::v1;
 
-impl From<Condition> for v1::Condition {
-    fn from(condition: Condition) -> Self {
-        match condition {
-            Condition::Healthy => Self::Healthy,
-            Condition::Failing => Self::Failing,
-            Condition::Limited => Self::Limited,
-            Condition::Down => Self::Down,
-            Condition::Forced => Self::Forced,
-            _ => Self::Unspecified,
-        }
-    }
-}
+same_variants! { Condition => v1::Condition { Healthy, Failing, Limited, Down, Forced } else Unspecified }
 
 /// The condition with this number. `None`: it is unspecified, or only a newer version knows it.
 pub fn condition_named(number: i32) -> Option<Condition> {

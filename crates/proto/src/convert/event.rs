@@ -301,18 +301,7 @@ impl From<RuleKind> for v1::RuleKind {
     }
 }
 
-impl From<Cause> for v1::Cause {
-    fn from(cause: Cause) -> Self {
-        match cause {
-            Cause::Request => Self::Request,
-            Cause::Threshold => Self::Threshold,
-            Cause::Expiry => Self::Expiry,
-            Cause::Probe => Self::Probe,
-            Cause::Manual => Self::Manual,
-            Cause::Cleanup => Self::Cleanup,
-        }
-    }
-}
+same_variants! { Cause => v1::Cause { Request, Threshold, Expiry, Probe, Manual, Cleanup } }
 
 #[cfg(test)]
 mod tests {

@@ -79,29 +79,7 @@ impl From<&Shedding> for v1::Shedding {
     }
 }
 
-impl From<RunningLimit> for v1::RunningLimit {
-    fn from(limit: RunningLimit) -> Self {
-        Self {
-            running: limit.running,
-            rate: limit.rate,
-            share: limit.share,
-            max_call_ms: limit.max_call_ms,
-            total: limit.total,
-        }
-    }
-}
-
-impl From<v1::RunningLimit> for RunningLimit {
-    fn from(limit: v1::RunningLimit) -> Self {
-        Self {
-            running: limit.running,
-            rate: limit.rate,
-            share: limit.share,
-            max_call_ms: limit.max_call_ms,
-            total: limit.total,
-        }
-    }
-}
+same_fields! { RunningLimit, v1::RunningLimit { running, rate, share, max_call_ms, total } }
 
 /// Reads the shedding that a node sent. `None`: only a newer node knows its cause.
 pub fn shedding(message: &v1::Shedding) -> Option<Shedding> {

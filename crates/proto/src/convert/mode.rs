@@ -73,18 +73,7 @@ pub fn mode_status(message: &v1::ModeStatus) -> Option<ModeStatus> {
     })
 }
 
-impl From<Mode> for v1::Mode {
-    fn from(mode: Mode) -> Self {
-        match mode {
-            Mode::Normal => Self::Normal,
-            Mode::ForcedOpen => Self::ForcedOpen,
-            Mode::ForcedClosed => Self::ForcedClosed,
-            Mode::MetricsOnly => Self::MetricsOnly,
-            // Modes that this protocol does not have yet.
-            _ => Self::Unspecified,
-        }
-    }
-}
+same_variants! { Mode => v1::Mode { Normal, ForcedOpen, ForcedClosed, MetricsOnly } else Unspecified }
 
 impl From<&ModeStatus> for v1::ModeStatus {
     fn from(status: &ModeStatus) -> Self {

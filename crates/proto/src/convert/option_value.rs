@@ -207,14 +207,7 @@ impl From<Expiry> for v1::Expiry {
     }
 }
 
-impl From<ExpiryStrategy> for v1::ExpiryStrategy {
-    fn from(strategy: ExpiryStrategy) -> Self {
-        match strategy {
-            ExpiryStrategy::Fixed => Self::Fixed,
-            ExpiryStrategy::Progressive => Self::Progressive,
-        }
-    }
-}
+same_variants! { ExpiryStrategy => v1::ExpiryStrategy { Fixed, Progressive } }
 
 impl From<Window> for v1::Window {
     fn from(window: Window) -> Self {

@@ -118,23 +118,15 @@ impl From<&EffectivePolicy> for v1::EffectivePolicy {
     }
 }
 
-impl From<GlobalOptions> for v1::GlobalOptions {
-    fn from(options: GlobalOptions) -> Self {
-        Self {
-            inactive_threshold_ms: options.inactive_threshold_ms,
-            cleanup_interval_ms: options.cleanup_interval_ms,
-            configured_inactive_threshold_ms: options.configured_inactive_threshold_ms,
-        }
+same_fields! {
+    GlobalOptions, v1::GlobalOptions {
+        inactive_threshold_ms, cleanup_interval_ms, configured_inactive_threshold_ms
     }
 }
 
 /// Converts the options that only the cluster has. Does not check them.
 pub fn global_options(message: v1::GlobalOptions) -> GlobalOptions {
-    GlobalOptions {
-        inactive_threshold_ms: message.inactive_threshold_ms,
-        cleanup_interval_ms: message.cleanup_interval_ms,
-        configured_inactive_threshold_ms: message.configured_inactive_threshold_ms,
-    }
+    message.into()
 }
 
 /// Converts a change that a node sent. `None`: only a newer version accepts its values.

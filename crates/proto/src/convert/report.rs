@@ -30,8 +30,12 @@ pub fn report(message: v1::ReportRequest) -> Result<Command, Refusal> {
     for (i, item) in message.items.into_iter().enumerate() {
         items.push(report_item(item).map_err(|refusal| within(&format!("items[{i}]"))(refusal))?);
     }
+    batch(message.session, items)
+}
+
+fn batch(message: Option<v1::Session>, items: Vec<ReportItem>) -> Result<Command, Refusal> {
     Ok(Command::Report(ReportBatch {
-        session: session(message.session)?,
+        session: session(message)?,
         items,
         is_deciding: false,
         client: None,
@@ -80,20 +84,9 @@ pub fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
         findings: Vec::new(),
         times: FailureTimes::default(),
         client_errors: client_errors(&item.client_errors),
-        unanswered: (item.unanswered)
-            .map(|v1::Unanswered { running, cancelled }| Unanswered { running, cancelled }),
-        streams: item.streams.map_or_else(Streams::default, |streams| Streams {
-            first_items: streams.first_items,
-            completed: streams.completed,
-            broken: streams.broken,
-        }),
-        offline: item.offline.map(|calls| {
-            Box::new(OfflineCalls {
-                probe_age_ms: calls.probe_age_ms,
-                failure_age_ms: calls.failure_age_ms,
-                successes: calls.successes,
-            })
-        }),
+        unanswered: item.unanswered.map(Into::into),
+        streams: item.streams.map_or_else(Streams::default, Into::into),
+        offline: item.offline.map(|calls| Box::new(calls.into())),
         calls_per_pick: item
             .load
             .filter(|load| load.share > 0.0)
@@ -254,12 +247,8 @@ pub fn success(message: v1::SuccessRequest) -> Result<Command, Refusal> {
         metadata: report_metadata(&message.metadata),
         details: None,
     };
-    Ok(Command::Report(ReportBatch {
-        session: session(message.session)?,
-        items: vec![if message.slow { as_slow(item) } else { item }],
-        is_deciding: false,
-        client: None,
-    }))
+    let item = if message.slow { as_slow(item) } else { item };
+    batch(message.session, vec![item])
 }
 
 /// Converts a `Failure` request to a command.
@@ -282,36 +271,18 @@ pub fn failure(message: v1::FailureRequest) -> Result<Command, Refusal> {
         }
         .boxed(),
     };
-    Ok(Command::Report(ReportBatch {
-        session: session(message.session)?,
-        items: vec![if message.slow { as_slow(item) } else { item }],
-        is_deciding: false,
-        client: None,
-    }))
+    let item = if message.slow { as_slow(item) } else { item };
+    batch(message.session, vec![item])
 }
 
 /// Converts a summary. Does not check it.
 pub fn summary_of(message: &v1::Summary) -> Summary {
-    Summary {
-        failures: message.failures,
-        successes: message.successes,
-        leading_failures: message.leading_failures,
-        longest_failures: message.longest_failures,
-        trailing_failures: message.trailing_failures,
-        leading_successes: message.leading_successes,
-        ignored: message.ignored,
-        rejected: message.rejected,
-        slow: message.slow,
-    }
+    message.into()
 }
 
 /// Converts a sample. Does not check it.
 pub fn sample_of(message: &v1::Sample) -> Sample {
-    Sample {
-        calls: message.calls,
-        failures: message.failures,
-        slow: message.slow,
-    }
+    message.into()
 }
 
 /// Converts the classes in a message of a node.
@@ -329,31 +300,16 @@ pub(super) fn classes_message(classes: &[(Name, u64)]) -> BTreeMap<String, u64> 
         .collect()
 }
 
-impl From<&Summary> for v1::Summary {
-    fn from(summary: &Summary) -> Self {
-        Self {
-            failures: summary.failures,
-            successes: summary.successes,
-            leading_failures: summary.leading_failures,
-            longest_failures: summary.longest_failures,
-            trailing_failures: summary.trailing_failures,
-            leading_successes: summary.leading_successes,
-            ignored: summary.ignored,
-            rejected: summary.rejected,
-            slow: summary.slow,
-        }
+same_fields! {
+    Summary, v1::Summary {
+        failures, successes, ignored, rejected, slow,
+        leading_failures, longest_failures, trailing_failures, leading_successes
     }
 }
-
-impl From<&Sample> for v1::Sample {
-    fn from(sample: &Sample) -> Self {
-        Self {
-            calls: sample.calls,
-            failures: sample.failures,
-            slow: sample.slow,
-        }
-    }
-}
+same_fields! { Sample, v1::Sample { calls, failures, slow } }
+same_fields! { Streams, v1::Streams { first_items, completed, broken } }
+same_fields! { Unanswered, v1::Unanswered { running, cancelled } }
+same_fields! { OfflineCalls, v1::OfflineCalls { successes, probe_age_ms, failure_age_ms } }
 
 impl From<&ReportItem> for v1::ReportItem {
     fn from(item: &ReportItem) -> Self {
@@ -397,20 +353,11 @@ impl From<&ReportItem> for v1::ReportItem {
             facts: details.map_or_else(Vec::new, |details| {
                 details.facts.iter().map(facts_message).collect()
             }),
-            unanswered: (details.and_then(|details| details.unanswered))
-                .map(|Unanswered { running, cancelled }| v1::Unanswered { running, cancelled }),
+            unanswered: details.and_then(|details| details.unanswered.map(Into::into)),
             streams: (details.map(|details| details.streams))
                 .filter(|streams| *streams != Streams::default())
-                .map(|streams| v1::Streams {
-                    first_items: streams.first_items,
-                    completed: streams.completed,
-                    broken: streams.broken,
-                }),
-            offline: (details.and_then(|details| details.offline.as_deref())).map(|calls| v1::OfflineCalls {
-                successes: calls.successes,
-                probe_age_ms: calls.probe_age_ms,
-                failure_age_ms: calls.failure_age_ms,
-            }),
+                .map(Into::into),
+            offline: details.and_then(|details| details.offline.as_deref().map(Into::into)),
             results: details.and_then(|details| Some(Box::new(details.results.as_deref()?.into()))),
         }
     }

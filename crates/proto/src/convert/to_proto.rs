@@ -21,37 +21,10 @@ impl From<&CircuitName> for v1::CircuitName {
     }
 }
 
-impl From<StateName> for v1::State {
-    fn from(state: StateName) -> Self {
-        match state {
-            StateName::Closed => Self::Closed,
-            StateName::Open => Self::Open,
-            StateName::HalfOpen => Self::HalfOpen,
-        }
-    }
-}
-
-impl From<Limits> for v1::Limits {
-    fn from(limits: Limits) -> Self {
-        Self {
-            max_circuits: limits.max_circuits,
-            max_sessions: limits.max_sessions,
-            max_events: limits.max_events,
-            max_event_bytes: limits.max_event_bytes,
-        }
-    }
-}
-
-impl From<Totals> for v1::Totals {
-    fn from(totals: Totals) -> Self {
-        Self {
-            successes: totals.successes,
-            failures: totals.failures,
-            ignored: totals.ignored,
-            rejected: totals.rejected,
-        }
-    }
-}
+same_variants! { StateName => v1::State { Closed, Open, HalfOpen } }
+same_fields! { Limits => v1::Limits { max_circuits, max_sessions, max_events, max_event_bytes } }
+same_fields! { Totals => v1::Totals { successes, failures, ignored, rejected } }
+same_fields! { WindowFigures, v1::WindowFigures { calls, failures, slow, reported_failures } }
 
 /// Converts metadata to the map of a message.
 pub fn metadata_message(metadata: &Metadata) -> BTreeMap<String, String> {
@@ -61,25 +34,9 @@ pub fn metadata_message(metadata: &Metadata) -> BTreeMap<String, String> {
         .collect()
 }
 
-impl From<WindowFigures> for v1::WindowFigures {
-    fn from(window: WindowFigures) -> Self {
-        Self {
-            calls: window.calls,
-            failures: window.failures,
-            slow: window.slow,
-            reported_failures: window.reported_failures,
-        }
-    }
-}
-
 /// Converts the calls in the window of a circuit.
 pub fn window_figures(message: &v1::WindowFigures) -> WindowFigures {
-    WindowFigures {
-        calls: message.calls,
-        failures: message.failures,
-        slow: message.slow,
-        reported_failures: message.reported_failures,
-    }
+    message.into()
 }
 
 impl From<&CircuitStatus> for v1::Circuit {

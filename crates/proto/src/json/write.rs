@@ -88,10 +88,7 @@ fn take_field<'a>(message: &mut &'a [u8]) -> Result<(u32, Encoded<'a>), Malforme
         WireType::LengthDelimited => {
             let length = decode_varint(message).map_err(|_| Malformed)?;
             let length = usize::try_from(length).map_err(|_| Malformed)?;
-            let bytes: &'a [u8] = message;
-            let (value, rest) = bytes.split_at_checked(length).ok_or(Malformed)?;
-            *message = rest;
-            Encoded::Bytes(value)
+            Encoded::Bytes(message.split_off(..length).ok_or(Malformed)?)
         }
         WireType::StartGroup | WireType::EndGroup => return Err(Malformed),
     };
