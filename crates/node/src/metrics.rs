@@ -118,20 +118,7 @@ pub(crate) struct Sources {
 impl Metrics {
     /// Must be called inside the runtime whose tasks the metrics count.
     pub(crate) fn new(config: &Config, sources: Sources) -> Self {
-        let Sources {
-            replica,
-            backups,
-            health,
-            requests,
-            subscribers,
-            fleet,
-            control,
-            connections,
-            security,
-            access,
-            history,
-            monitor,
-        } = sources;
+        let (replica, monitor, health) = (sources.replica, sources.monitor, sources.health);
         let scrape_micros = Arc::new(AtomicU64::new(0));
         let mut registry = Registry::default();
         let mut add = Groups(&mut registry);
@@ -147,20 +134,26 @@ impl Metrics {
         add.group("raft", move |encoder| raft::write(encoder, &source));
         let source = replica.clone();
         add.group("storage", move |encoder| storage::write(encoder, &source));
-        add.group("backup", move |encoder| backup::write(encoder, &backups));
+        add.group("backup", move |encoder| backup::write(encoder, &sources.backups));
         let of_tokens = replica.clone();
         let source = replica.clone();
         add.group("webhooks", move |encoder| webhooks::write(encoder, &source));
-        add.group("access", move |encoder| access::write(encoder, access.as_deref()));
-        add.group("history", move |encoder| history::write(encoder, &history));
+        add.group("access", move |encoder| {
+            access::write(encoder, sources.access.as_deref())
+        });
+        add.group("history", move |encoder| {
+            history::write(encoder, &sources.history)
+        });
         add.group("clients", move |encoder| {
-            clients::write(encoder, &replica, &subscribers, &connections)?;
-            clients::write_fleet(encoder, &fleet, &control)
+            clients::write(encoder, &replica, &sources.subscribers, &sources.connections)?;
+            clients::write_fleet(encoder, &sources.fleet, &sources.control)
         });
         add.group("security", move |encoder| {
-            security::write(encoder, &security, &of_tokens)
+            security::write(encoder, &sources.security, &of_tokens)
         });
-        add.group("requests", move |encoder| requests::write(encoder, &requests));
+        add.group("requests", move |encoder| {
+            requests::write(encoder, &sources.requests)
+        });
         let micros = scrape_micros.clone();
         add.group("scrape", move |encoder| {
             encoder.gauge(

@@ -91,7 +91,11 @@ pub fn may_send_token(address: &Uri, is_encrypted: bool) -> bool {
 
 /// Whether an address leads to this machine. Only there, tokens may be sent without encryption.
 pub fn is_loopback(address: &Uri) -> bool {
-    let host = address.host().unwrap_or_default();
+    is_loopback_host(address.host().unwrap_or_default())
+}
+
+/// Whether a host without a port is this machine. An IPv6 address may be in brackets.
+pub fn is_loopback_host(host: &str) -> bool {
     let plain = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
     match plain.unwrap_or(host).parse::<IpAddr>() {
         Ok(address) => address.to_canonical().is_loopback(),

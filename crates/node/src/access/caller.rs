@@ -79,13 +79,11 @@ impl Grant {
     pub(super) fn new(name: impl Into<String>, rights: Rights) -> Self {
         Self {
             name: Some(name.into()),
-            token: None,
             limit: RateLimit::new(rights.max_calls_per_second),
             streams: rights
                 .max_streams
                 .map(|max| Arc::new(Semaphore::new((max as usize).min(Semaphore::MAX_PERMITS)))),
-            rights: Some(rights),
-            revoked: CancellationToken::new(),
+            ..Self::anonymous(Some(rights))
         }
     }
 

@@ -18,8 +18,7 @@ use tonic::body::Body;
 
 use crate::errors;
 
-/// Ends a stream with an error when `revoked` is cancelled, or after `time_left`. Other responses
-/// are sent completely, such as that to the revocation itself.
+/// Ends a stream with an error when `revoked` is cancelled, or after `time_left`.
 pub(super) fn guard(
     response: Response<Body>,
     revoked: CancellationToken,

@@ -61,6 +61,9 @@ use super::http::json;
 use crate::access::PortAccess;
 use crate::{DESCRIPTORS, errors};
 
+/// The result of a method of a service.
+type RpcResult<T> = Result<tonic::Response<T>, Status>;
+
 /// The timeout of a call whose client sets none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest timeout of a call; longer ones are shortened.

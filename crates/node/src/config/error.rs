@@ -67,6 +67,12 @@ pub enum ConfigError {
     },
 }
 
+/// The error for a required key that is not set.
+pub(super) fn missing(key: &'static str, problem: &str) -> ConfigError {
+    let problem = problem.to_owned();
+    ConfigError::Missing { key, problem }
+}
+
 fn hint(suggestion: &Option<String>) -> String {
     match suggestion {
         Some(name) => format!("; did you mean {name}?"),

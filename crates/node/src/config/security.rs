@@ -8,7 +8,7 @@ use brama_tls::{CertificateFiles, Expiry, NodeTls, TlsError};
 use ipnet::IpNet;
 use serde::Deserialize;
 
-use super::error::ConfigError;
+use super::error::{ConfigError, missing};
 use super::keys::{TRUSTED_NETWORK_KEY, TRUSTED_NETWORK_VARIABLE};
 use super::validate::Validator;
 use super::{ClusterConfig, NodeConfig};
@@ -136,15 +136,11 @@ impl Validator<'_> {
         let Some(raw) = raw else {
             return self.check_unsecured(node).map(|()| None);
         };
-        let missing = |key, problem: &str| ConfigError::Missing {
-            key,
-            problem: problem.to_owned(),
-        };
         let mode = raw.mode.ok_or_else(|| {
             let text = "with [security], it must be \"required\", or \"migrate\" to switch a running cluster";
             missing("security.mode", text)
         })?;
-        let file = |key, given: Option<PathBuf>, purpose| given.ok_or_else(|| missing(key, purpose));
+        let file = |key, given: Option<PathBuf>, purpose: &str| given.ok_or_else(|| missing(key, purpose));
         let files = CertificateFiles {
             ca: file(
                 "security.ca_file",

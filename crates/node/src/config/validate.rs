@@ -7,7 +7,7 @@ use std::time::Duration;
 use brama_core::limits::Limits;
 use brama_raft::Timing;
 
-use super::error::ConfigError;
+use super::error::{ConfigError, missing};
 use super::layers::Origins;
 use super::raw::{
     Raw, RawCluster, RawDuration, RawDurationOrOff, RawFormat, RawHistory, RawHttp, RawLimits, RawLog,
@@ -60,6 +60,12 @@ pub(super) fn validate(raw: Raw, origins: &Origins<'_>) -> Result<Config, Config
     })
 }
 
+/// Whether the text can be the name of a host or of a cluster.
+fn is_name(text: &str) -> bool {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    !text.is_empty() && text.chars().all(is_allowed)
+}
+
 pub(super) struct Validator<'a> {
     origins: &'a Origins<'a>,
 }
@@ -75,10 +81,6 @@ impl Validator<'_> {
 
     /// `listed` is this node's peer address in `cluster.members`.
     fn node(&self, raw: RawNode, listed: Option<String>) -> Result<NodeConfig, ConfigError> {
-        let missing = |key, problem: &str| ConfigError::Missing {
-            key,
-            problem: problem.to_owned(),
-        };
         let id = raw.id.ok_or_else(|| {
             missing("node.id", "each node of a cluster has a number of its own; set it in [node], as BRAMA_NODE__ID or with --id")
         })?;
@@ -157,20 +159,14 @@ impl Validator<'_> {
             return if reachable { Ok(()) } else { Err(bad()) };
         }
         let (host, port) = text.rsplit_once(':').ok_or_else(bad)?;
-        let named = !host.is_empty()
-            && host
-                .chars()
-                .all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+        let named = is_name(host);
         let port_known = port.parse::<u16>().is_ok_and(|port| port != 0);
         if named && port_known { Ok(()) } else { Err(bad()) }
     }
 
     fn cluster(&self, raw: RawCluster, node: &NodeConfig) -> Result<ClusterConfig, ConfigError> {
         let name = raw.name.unwrap_or_else(|| "brama".to_owned());
-        let plain = name
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
-        if name.is_empty() || name.len() > 64 || !plain {
+        if !is_name(&name) || name.len() > 64 {
             return Err(self.invalid(
                 "cluster.name",
                 "must be 1 to 64 letters, digits, dots, dashes or underscores",
@@ -182,11 +178,8 @@ impl Validator<'_> {
                 return Err(self.invalid("cluster.join", text));
             }
             (None, None) => {
-                return Err(ConfigError::Missing {
-                    key: "cluster.members",
-                    problem: "set cluster.members to create a cluster, or cluster.join to join one"
-                        .to_owned(),
-                });
+                let text = "set cluster.members to create a cluster, or cluster.join to join one";
+                return Err(missing("cluster.members", text));
             }
             (Some(members), None) => {
                 let members = members.into_iter().map(|member| MemberConfig {
@@ -315,10 +308,6 @@ impl Validator<'_> {
 
     fn http(&self, raw: RawHttp) -> Result<HttpConfig, ConfigError> {
         let allowed_hosts = raw.allowed_hosts.unwrap_or_default();
-        let is_name = |host: &str| {
-            let mut letters = host.chars();
-            !host.is_empty() && letters.all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
-        };
         let is_address = |host: &str| {
             let address = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
             address.is_some_and(|address| address.parse::<Ipv6Addr>().is_ok())

@@ -75,14 +75,16 @@ fn choose<'a>(
             *last = key;
         }
     }
-    (
-        chosen
-            .into_sorted_vec()
-            .into_iter()
-            .map(|(.., name)| name)
-            .collect(),
-        omitted,
-    )
+    let names = chosen.into_sorted_vec().into_iter().map(|(.., name)| name);
+    (names.collect(), omitted)
+}
+
+/// The values of the labels `scope` and `circuit`.
+fn labels_of(name: &CircuitName) -> [&str; 2] {
+    [
+        name.scope.as_deref().unwrap_or_default(),
+        name.identifier.as_str(),
+    ]
 }
 
 /// An adaptive circuit has its series from 0 on, so that a rate includes the first client errors.
@@ -99,16 +101,7 @@ fn write_wrong_requests(
         "brama_circuit_wrong_requests_total",
         "Failed calls that were client errors, such as a 404",
         ["scope", "circuit"],
-        shown.map(|circuit| {
-            let name = circuit.name();
-            (
-                [
-                    name.scope.as_deref().unwrap_or_default(),
-                    name.identifier.as_str(),
-                ],
-                circuit.wrong_requests(),
-            )
-        }),
+        shown.map(|circuit| (labels_of(circuit.name()), circuit.wrong_requests())),
     )
 }
 
@@ -120,10 +113,7 @@ fn write_divisions(encoder: &mut Encoder<'_>, circuits: &[CircuitHealth<'_>]) ->
         .iter()
         .filter_map(|circuit| Some((circuit.name(), circuit.division()?)))
     {
-        let (scope, name) = (
-            name.scope.as_deref().unwrap_or_default(),
-            name.identifier.as_str(),
-        );
+        let [scope, name] = labels_of(name);
         limits.push(([scope, name, "", "none"], division.others.limit));
         for side in &division.yielding {
             let labels = side
@@ -156,12 +146,8 @@ fn write(
 ) -> fmt::Result {
     let rows = || {
         circuits.iter().map(|circuit| {
-            let name = circuit.name();
-            (
-                name.scope.as_deref().unwrap_or_default(),
-                name.identifier.as_str(),
-                *circuit,
-            )
+            let [scope, name] = labels_of(circuit.name());
+            (scope, name, *circuit)
         })
     };
     encoder.gauges(

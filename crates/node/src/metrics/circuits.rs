@@ -92,17 +92,7 @@ struct Values {
 }
 
 fn state(encoder: &mut Encoder<'_>, values: &Values) -> fmt::Result {
-    let CircuitCounts {
-        closed,
-        open,
-        half_open,
-        permits,
-        forced_open,
-        forced_closed,
-        metrics_only,
-        shedding,
-        ..
-    } = values.circuit_counts;
+    let counts = &values.circuit_counts;
     encoder.gauges(
         "brama_circuits_by_condition",
         "Registered circuits in each condition",
@@ -115,22 +105,26 @@ fn state(encoder: &mut Encoder<'_>, values: &Values) -> fmt::Result {
         "brama_circuits",
         "Registered circuits",
         ["state"],
-        [(["closed"], closed), (["open"], open), (["half_open"], half_open)],
+        [
+            (["closed"], counts.closed),
+            (["open"], counts.open),
+            (["half_open"], counts.half_open),
+        ],
     )?;
     encoder.gauges(
         "brama_circuits_with_mode",
         "Registered circuits whose mode is not normal",
         ["mode"],
         [
-            (["forced_open"], forced_open),
-            (["forced_closed"], forced_closed),
-            (["metrics_only"], metrics_only),
+            (["forced_open"], counts.forced_open),
+            (["forced_closed"], counts.forced_closed),
+            (["metrics_only"], counts.metrics_only),
         ],
     )?;
     encoder.gauge(
         "brama_circuits_shedding",
         "Closed circuits that admit only a share of the calls",
-        shedding,
+        counts.shedding,
     )?;
     encoder.gauge(
         "brama_bulk_commands",
@@ -140,7 +134,7 @@ fn state(encoder: &mut Encoder<'_>, values: &Values) -> fmt::Result {
     encoder.gauge(
         "brama_probes_in_flight",
         "Probe permits that have neither a reported outcome nor expired",
-        permits,
+        counts.permits,
     )?;
     encoder.gauge(
         "brama_sessions",

@@ -20,41 +20,24 @@ pub(super) enum Number {
     Float(f64),
 }
 
-impl From<u64> for Number {
-    fn from(value: u64) -> Self {
-        Self::Integer(value)
-    }
+macro_rules! numbers {
+    ($($type:ty: $convert:expr,)*) => {
+        $(impl From<$type> for Number {
+            fn from(value: $type) -> Self {
+                let convert: fn($type) -> Self = $convert;
+                convert(value)
+            }
+        })*
+    };
 }
 
-impl From<usize> for Number {
-    fn from(value: usize) -> Self {
-        Self::Integer(value as u64)
-    }
-}
-
-impl From<u32> for Number {
-    fn from(value: u32) -> Self {
-        Self::Integer(value.into())
-    }
-}
-
-impl From<bool> for Number {
-    fn from(value: bool) -> Self {
-        Self::Integer(value.into())
-    }
-}
-
-impl From<f64> for Number {
-    fn from(value: f64) -> Self {
-        Self::Float(value)
-    }
-}
-
-impl From<std::time::Duration> for Number {
-    /// In seconds.
-    fn from(value: std::time::Duration) -> Self {
-        Self::Float(value.as_secs_f64())
-    }
+numbers! {
+    u64: Self::Integer,
+    usize: |value| Self::Integer(value as u64),
+    u32: |value| Self::Integer(value.into()),
+    bool: |value| Self::Integer(value.into()),
+    f64: Self::Float,
+    std::time::Duration: |value| Self::Float(value.as_secs_f64()),
 }
 
 /// The unit in which a histogram shows its integers.

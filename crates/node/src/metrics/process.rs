@@ -5,7 +5,7 @@ use std::fmt;
 use brama_raft::Replica;
 use tokio::runtime::Handle;
 
-use super::encoder::{Encoder, Number};
+use super::encoder::Encoder;
 use crate::config::Config;
 
 pub(super) struct Process {
@@ -94,27 +94,15 @@ impl ProcessStats {
             self.virtual_bytes,
         )?;
         encoder.gauge("process_threads", "Threads", self.threads)?;
-        let optional = [
-            (
-                "process_start_time_seconds",
-                "Start time of the process since the Unix epoch",
-                self.start_seconds.map(Number::Float),
-            ),
-            (
-                "process_open_fds",
-                "Open file descriptors",
-                self.open_fds.map(Number::Integer),
-            ),
-            (
-                "process_max_fds",
-                "Limit of open file descriptors",
-                self.max_fds.map(Number::Integer),
-            ),
-        ];
-        for (name, help, value) in optional {
-            if let Some(value) = value {
-                encoder.gauge(name, help, value)?;
-            }
+        if let Some(seconds) = self.start_seconds {
+            let help = "Start time of the process since the Unix epoch";
+            encoder.gauge("process_start_time_seconds", help, seconds)?;
+        }
+        if let Some(open) = self.open_fds {
+            encoder.gauge("process_open_fds", "Open file descriptors", open)?;
+        }
+        if let Some(max) = self.max_fds {
+            encoder.gauge("process_max_fds", "Limit of open file descriptors", max)?;
         }
         Ok(())
     }

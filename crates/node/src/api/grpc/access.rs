@@ -1,6 +1,6 @@
 //! The service `brama.v1.Access`.
 
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 use brama_core::Machine;
 use brama_core::access::Rights;
@@ -9,7 +9,7 @@ use brama_proto::v1::access_server::Access;
 use brama_proto::{convert, v1};
 use v1::consistency::Level;
 
-use super::open;
+use super::{RpcResult, open};
 use crate::access;
 use crate::api::{Api, unexpected};
 use crate::security::token;
@@ -19,7 +19,7 @@ impl Access for Api {
     async fn create_token(
         &self,
         request: Request<v1::CreateTokenRequest>,
-    ) -> Result<Response<v1::CreateTokenResponse>, Status> {
+    ) -> RpcResult<v1::CreateTokenResponse> {
         let (message, deadline) = open(request)?;
         let secret = match message.certificate {
             true => String::new(),
@@ -38,7 +38,7 @@ impl Access for Api {
     async fn list_tokens(
         &self,
         request: Request<v1::ListTokensRequest>,
-    ) -> Result<Response<v1::ListTokensResponse>, Status> {
+    ) -> RpcResult<v1::ListTokensResponse> {
         let (message, deadline) = open(request)?;
         self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
             .await?;
@@ -65,7 +65,7 @@ impl Access for Api {
     async fn revoke_token(
         &self,
         request: Request<v1::RevokeTokenRequest>,
-    ) -> Result<Response<v1::RevokeTokenResponse>, Status> {
+    ) -> RpcResult<v1::RevokeTokenResponse> {
         let (message, deadline) = open(request)?;
         if let Some(limited) = access::limited() {
             // The name may belong to another token by now.

@@ -8,7 +8,7 @@ use brama_proto::v1;
 use brama_proto::v1::backups_server::Backups;
 use v1::consistency::Level;
 
-use super::open;
+use super::{RpcResult, open};
 use crate::access;
 use crate::api::Api;
 
@@ -16,10 +16,7 @@ use crate::api::Api;
 impl Backups for Api {
     type CreateStream = BoxStream<'static, Result<v1::BackupChunk, Status>>;
 
-    async fn create(
-        &self,
-        request: Request<v1::BackupRequest>,
-    ) -> Result<Response<Self::CreateStream>, Status> {
+    async fn create(&self, request: Request<v1::BackupRequest>) -> RpcResult<Self::CreateStream> {
         let (request, deadline) = open(request)?;
         let asked_at = tokio::time::Instant::now();
         self.ensure_consistency(request.consistency, Level::Linearizable(true), deadline)

@@ -11,7 +11,7 @@ use brama_raft::{ClusterStatus, DiskState, MemberStatus, Replica, Role};
 
 use brama_proto::convert::timestamp;
 
-use super::open;
+use super::{RpcResult, open};
 use crate::access;
 use crate::api::{Api, MAX_CATCH_UP};
 use crate::errors;
@@ -24,7 +24,7 @@ impl Cluster for Api {
     async fn status(
         &self,
         request: Request<v1::ClusterStatusRequest>,
-    ) -> Result<Response<v1::ClusterStatusResponse>, Status> {
+    ) -> RpcResult<v1::ClusterStatusResponse> {
         open(request)?;
         let mut status = self.node_status();
         status.circuits = self.circuits_of_caller().await?.unwrap_or(status.circuits);
@@ -34,7 +34,7 @@ impl Cluster for Api {
     async fn add_learner(
         &self,
         request: Request<v1::AddLearnerRequest>,
-    ) -> Result<Response<v1::MembershipResponse>, Status> {
+    ) -> RpcResult<v1::MembershipResponse> {
         let (message, deadline) = open(request)?;
         let id = message.node_id;
         check_id(id)?;
@@ -54,10 +54,7 @@ impl Cluster for Api {
         Ok(Response::new(self.membership(is_known).await))
     }
 
-    async fn promote(
-        &self,
-        request: Request<v1::PromoteRequest>,
-    ) -> Result<Response<v1::MembershipResponse>, Status> {
+    async fn promote(&self, request: Request<v1::PromoteRequest>) -> RpcResult<v1::MembershipResponse> {
         let (message, deadline) = open(request)?;
         check_id(message.node_id)?;
         let action = format!("make node {} a voter", message.node_id);
@@ -68,10 +65,7 @@ impl Cluster for Api {
         Ok(Response::new(self.membership(is_known).await))
     }
 
-    async fn remove(
-        &self,
-        request: Request<v1::RemoveRequest>,
-    ) -> Result<Response<v1::MembershipResponse>, Status> {
+    async fn remove(&self, request: Request<v1::RemoveRequest>) -> RpcResult<v1::MembershipResponse> {
         let (message, deadline) = open(request)?;
         check_id(message.node_id)?;
         self.remove_member(message.node_id, deadline).await?;
@@ -83,7 +77,7 @@ impl Cluster for Api {
     async fn transfer_leader(
         &self,
         request: Request<v1::TransferLeaderRequest>,
-    ) -> Result<Response<v1::TransferLeaderResponse>, Status> {
+    ) -> RpcResult<v1::TransferLeaderResponse> {
         let (message, deadline) = open(request)?;
         if let Some(id) = message.node_id {
             check_id(id)?;
@@ -95,24 +89,19 @@ impl Cluster for Api {
         let transfer =
             move |replica: Replica| async move { replica.transfer_leader(message.node_id, deadline).await };
         let leader_id = self.change_cluster(action, deadline, transfer).await?;
-        let revision = self.replica.read(|machine| machine.revision());
         Ok(Response::new(v1::TransferLeaderResponse {
-            header: self.header(revision),
+            header: self.current_header(),
             leader_id,
         }))
     }
 
-    async fn upgrade(
-        &self,
-        request: Request<v1::UpgradeRequest>,
-    ) -> Result<Response<v1::UpgradeResponse>, Status> {
+    async fn upgrade(&self, request: Request<v1::UpgradeRequest>) -> RpcResult<v1::UpgradeResponse> {
         let (_, deadline) = open(request)?;
         let action = "raise the feature level".to_owned();
         let upgrade = move |replica: Replica| async move { replica.upgrade(deadline).await };
         let level = self.change_cluster(action, deadline, upgrade).await?;
-        let revision = self.replica.read(|machine| machine.revision());
         Ok(Response::new(v1::UpgradeResponse {
-            header: self.header(revision),
+            header: self.current_header(),
             feature_level: level.number(),
         }))
     }
@@ -197,9 +186,8 @@ impl Api {
         };
         // If it takes longer, the response has the members that this node knows.
         let _ = tokio::time::timeout(MAX_CATCH_UP, known).await;
-        let revision = self.replica.read(|machine| machine.revision());
         v1::MembershipResponse {
-            header: self.header(revision),
+            header: self.current_header(),
             members: self.members(&self.replica.status()),
         }
     }

@@ -16,7 +16,7 @@ use brama_proto::v1::control_server::Control;
 use brama_proto::{convert, v1};
 use v1::consistency::Level;
 
-use super::{open, pagination, read_frozen};
+use super::{RpcResult, open, pagination, read_frozen};
 use crate::api::{Api, unexpected};
 use crate::{access, errors};
 
@@ -25,10 +25,7 @@ const WAIT_FOR_WARNINGS: Duration = Duration::from_millis(200);
 
 #[tonic::async_trait]
 impl Control for Api {
-    async fn set_mode(
-        &self,
-        request: Request<v1::SetModeRequest>,
-    ) -> Result<Response<v1::SetModeResponse>, Status> {
+    async fn set_mode(&self, request: Request<v1::SetModeRequest>) -> RpcResult<v1::SetModeResponse> {
         let (message, deadline) = open(request)?;
         match self
             .apply_to_watched(convert::set_mode(message), deadline)
@@ -42,7 +39,7 @@ impl Control for Api {
         }
     }
 
-    async fn bulk(&self, request: Request<v1::BulkRequest>) -> Result<Response<v1::BulkResponse>, Status> {
+    async fn bulk(&self, request: Request<v1::BulkRequest>) -> RpcResult<v1::BulkResponse> {
         let (message, deadline) = open(request)?;
         let bulk = convert::bulk(message, rand::random()).map_err(errors::refusal)?;
         let mut command = Command::Bulk(Box::new(bulk.clone()));
@@ -66,11 +63,6 @@ impl Control for Api {
         let mut removed = restored.map_err(unfinished)?;
         let skipped = self.add_skipped(&bulk, BTreeSet::new(), &mut removed).await;
         skipped.map_err(unfinished)?;
-        let KeptCounts {
-            matched,
-            changed,
-            refused,
-        } = status.kept;
         let revision = match removed.restored {
             0 => revision,
             _ => self.replica.read(Machine::revision).max(revision),
@@ -81,19 +73,14 @@ impl Control for Api {
             matched: status.matched,
             changed: status.changed,
             refused: status.refused,
-            removed: Some(v1::RemovedCircuits {
-                matched,
-                changed,
-                refused,
-                ..removed
-            }),
+            removed: Some(with_kept(removed, status.kept)),
         }))
     }
 
     async fn preview_bulk(
         &self,
         request: Request<v1::PreviewBulkRequest>,
-    ) -> Result<Response<v1::PreviewBulkResponse>, Status> {
+    ) -> RpcResult<v1::PreviewBulkResponse> {
         let (message, deadline) = open(request)?;
         let limit = pagination::limit(message.page_size)?;
         let after = pagination::decode_token(&message.page_token)?;
@@ -133,23 +120,13 @@ impl Control for Api {
             (circuits, preview, machine.revision())
         };
         let (circuits, preview, revision) = read_frozen(frozen, preview).await?;
-        let KeptCounts {
-            matched,
-            changed,
-            refused,
-        } = preview.kept;
         let next = preview.next.as_ref().map(Into::into);
         Ok(Response::new(v1::PreviewBulkResponse {
             header: self.header(revision),
             circuits,
             matched: preview.matched,
             refused: preview.refused,
-            removed: Some(v1::RemovedCircuits {
-                matched,
-                changed,
-                refused,
-                ..removed
-            }),
+            removed: Some(with_kept(removed, preview.kept)),
             next_page_token: next.as_ref().map(pagination::encode_token).unwrap_or_default(),
         }))
     }
@@ -157,7 +134,7 @@ impl Control for Api {
     async fn put_profile(
         &self,
         request: Request<v1::PutProfileRequest>,
-    ) -> Result<Response<v1::PutProfileResponse>, Status> {
+    ) -> RpcResult<v1::PutProfileResponse> {
         let (message, deadline) = open(request)?;
         let command = convert::put_profile(message).map_err(errors::refusal)?;
         let (name, put) = match &command {
@@ -193,7 +170,7 @@ impl Control for Api {
     async fn remove_profile(
         &self,
         request: Request<v1::RemoveProfileRequest>,
-    ) -> Result<Response<v1::RemoveProfileResponse>, Status> {
+    ) -> RpcResult<v1::RemoveProfileResponse> {
         let (message, deadline) = open(request)?;
         match self.apply(Ok(convert::remove_profile(message)), deadline).await? {
             (Reply::ProfileRemoved { existed }, revision) => Ok(Response::new(v1::RemoveProfileResponse {
@@ -204,10 +181,7 @@ impl Control for Api {
         }
     }
 
-    async fn set_limits(
-        &self,
-        request: Request<v1::SetLimitsRequest>,
-    ) -> Result<Response<v1::SetLimitsResponse>, Status> {
+    async fn set_limits(&self, request: Request<v1::SetLimitsRequest>) -> RpcResult<v1::SetLimitsResponse> {
         let (message, deadline) = open(request)?;
         match self.apply(Ok(convert::set_limits(message)), deadline).await? {
             (Reply::Done, revision) => Ok(Response::new(v1::SetLimitsResponse {
@@ -220,7 +194,7 @@ impl Control for Api {
     async fn list_profiles(
         &self,
         request: Request<v1::ListProfilesRequest>,
-    ) -> Result<Response<v1::ListProfilesResponse>, Status> {
+    ) -> RpcResult<v1::ListProfilesResponse> {
         let (message, deadline) = open(request)?;
         self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
             .await?;
@@ -284,6 +258,11 @@ impl Api {
             }
         }
     }
+}
+
+fn with_kept(mut removed: v1::RemovedCircuits, kept: KeptCounts) -> v1::RemovedCircuits {
+    (removed.matched, removed.changed, removed.refused) = (kept.matched, kept.changed, kept.refused);
+    removed
 }
 
 fn unknown_result(id: u128, problem: &str) -> Status {

@@ -25,7 +25,7 @@ use brama_proto::{VOCABULARY, convert, v1};
 use brama_raft::Replica;
 
 use super::event_message_cache::{self, EventMessageCache};
-use super::{open, read_frozen, standing_selector};
+use super::{RpcResult, open, read_frozen, standing_selector};
 use crate::api::Api;
 use crate::events::changes_filter::ChangesFilter;
 use crate::events::subscriber_limit::{SharedPosition, SubscriberSlot};
@@ -45,10 +45,7 @@ type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 impl Events for Api {
     type SubscribeStream = BoxStream<Encoded>;
 
-    async fn subscribe(
-        &self,
-        request: Request<v1::SubscribeRequest>,
-    ) -> Result<Response<Self::SubscribeStream>, Status> {
+    async fn subscribe(&self, request: Request<v1::SubscribeRequest>) -> RpcResult<Self::SubscribeStream> {
         let (message, deadline) = open(request)?;
         let selection = selection(&message)?;
         selection.names.iter().try_for_each(access::check_circuit)?;
@@ -81,7 +78,7 @@ impl Events for Api {
 
     type WatchStream = BoxStream<Encoded>;
 
-    async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(&self, request: Request<v1::WatchRequest>) -> RpcResult<Self::WatchStream> {
         use v1::watch_response::Message;
         let (message, deadline) = open(request)?;
         let names = circuit_names(&message.names)?;
@@ -152,11 +149,7 @@ impl Events for Api {
         let encoder = self.message_encoder(cluster, message.vocabulary);
         let deliveries = self.subscription(selection, revision, slot.position()).stream();
         let events = deliveries.flat_map(move |delivery| futures::stream::iter(encoder.encode(delivery)));
-        let events = if message.snapshot_only {
-            events.take(0)
-        } else {
-            events.take(usize::MAX)
-        };
+        let events = events.take(if message.snapshot_only { 0 } else { usize::MAX });
         let messages = snapshot.chain(events).scan(false, move |ended, message| {
             let _held = &slot;
             // Nothing is sent after an error.

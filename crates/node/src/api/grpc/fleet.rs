@@ -25,7 +25,7 @@ use brama_raft::ProposeError;
 use brama_sync::{BatchOptions, MemoryFull, StreamOptions, Wanted};
 
 use super::report_stream::error_response;
-use super::{MAX_TIMEOUT, open};
+use super::{MAX_TIMEOUT, RpcResult, open};
 use crate::access::Origin;
 use crate::api::warnings::session_id;
 use crate::api::{Api, MAX_CATCH_UP, unexpected};
@@ -46,10 +46,7 @@ pub(super) struct Circuits {
 
 #[tonic::async_trait]
 impl Fleet for Api {
-    async fn sync(
-        &self,
-        mut request: Request<v1::SyncRequest>,
-    ) -> Result<Response<v1::SyncResponse>, Status> {
+    async fn sync(&self, mut request: Request<v1::SyncRequest>) -> RpcResult<v1::SyncResponse> {
         let repairs: Repairs = request.extensions_mut().remove().unwrap_or_default();
         let arrived = Instant::now();
         let (mut request, deadline) = self.open_of_client(request).await?;
@@ -104,10 +101,7 @@ impl Fleet for Api {
 
     type WatchStream = BoxStream<'static, Result<v1::SyncResponse, Status>>;
 
-    async fn watch(
-        &self,
-        mut request: Request<v1::SyncRequest>,
-    ) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(&self, mut request: Request<v1::SyncRequest>) -> RpcResult<Self::WatchStream> {
         let repairs: Repairs = request.extensions_mut().remove().unwrap_or_default();
         let slot = self.subscriber_slot()?;
         // A node that is starting lets its callers wait, and thousands come at once.

@@ -17,8 +17,8 @@ use brama_proto::reason::ErrorReason;
 use brama_proto::v1;
 use brama_proto::v1::history_server::History;
 
-use super::open;
 use super::suspensions::MARGIN_MS;
+use super::{RpcResult, open};
 use crate::access;
 use crate::api::Api;
 use crate::errors;
@@ -66,10 +66,7 @@ const WINDOW_PER_CLIENT: &str = "the trial does not model window_per_client: it 
 
 #[tonic::async_trait]
 impl History for Api {
-    async fn read(
-        &self,
-        request: Request<v1::ReadHistoryRequest>,
-    ) -> Result<Response<v1::ReadHistoryResponse>, Status> {
+    async fn read(&self, request: Request<v1::ReadHistoryRequest>) -> RpcResult<v1::ReadHistoryResponse> {
         let (message, deadline) = open(request)?;
         let name = convert::circuit_name(message.name.as_ref()).map_err(errors::refusal)?;
         let period = self.period_of(&message, deadline).await?;
@@ -111,7 +108,7 @@ impl History for Api {
         let now = self.replica.now();
         let not_stored = timeline.minutes.iter().map(|(_, minute)| minute.events_left_out);
         Ok(Response::new(v1::ReadHistoryResponse {
-            header: self.header(self.replica.read(|machine| machine.revision())),
+            header: self.current_header(),
             from: Some(convert::timestamp(period.from)),
             to: Some(convert::timestamp(period.to)),
             step_ms,
@@ -126,7 +123,7 @@ impl History for Api {
         }))
     }
 
-    async fn audit(&self, request: Request<v1::AuditRequest>) -> Result<Response<v1::AuditResponse>, Status> {
+    async fn audit(&self, request: Request<v1::AuditRequest>) -> RpcResult<v1::AuditResponse> {
         let (message, deadline) = open(request)?;
         let period = self.period(message.since_ms, message.length_ms, deadline).await?;
         let rights = access::current().and_then(|caller| caller.rights().cloned());
@@ -147,7 +144,7 @@ impl History for Api {
         };
         let (page, missing) = self.history.audit(&query, deadline).await?;
         Ok(Response::new(v1::AuditResponse {
-            header: self.header(self.replica.read(|machine| machine.revision())),
+            header: self.current_header(),
             from: Some(convert::timestamp(period.from)),
             to: Some(convert::timestamp(period.to)),
             next_before_revision: page.next_before_revision(),
@@ -156,10 +153,7 @@ impl History for Api {
         }))
     }
 
-    async fn try_policy(
-        &self,
-        request: Request<v1::TryPolicyRequest>,
-    ) -> Result<Response<v1::TryPolicyResponse>, Status> {
+    async fn try_policy(&self, request: Request<v1::TryPolicyRequest>) -> RpcResult<v1::TryPolicyResponse> {
         let (message, deadline) = open(request)?;
         let name = convert::circuit_name(message.name.as_ref()).map_err(errors::refusal)?;
         let options = convert::policy(message.policy).map_err(errors::refusal)?;
@@ -174,7 +168,9 @@ impl History for Api {
                 from: Trial::warm_up_from(period.from),
                 to: self.replica.now().max(period.to),
             };
-            let timeline = self.timeline(&name, read, deadline).await?;
+            access::check_circuit(&name)?;
+            let timeline = self.history.timeline(&name, read.from, read.to, deadline).await?;
+            self.check_known(&name, &timeline)?;
             let deadline = part_of(deadline, MAX_TRIAL_TIME).into_std();
             let Period { from, to } = period;
             Ok::<_, Status>(move || {
@@ -264,21 +260,6 @@ impl Api {
         }
     }
 
-    async fn timeline(
-        &self,
-        name: &CircuitName,
-        period: Period,
-        deadline: Instant,
-    ) -> Result<Timeline, Status> {
-        access::check_circuit(name)?;
-        let timeline = self
-            .history
-            .timeline(name, period.from, period.to, deadline)
-            .await?;
-        self.check_known(name, &timeline)?;
-        Ok(timeline)
-    }
-
     /// Fails if the circuit is neither registered nor in the timeline.
     fn check_known(&self, name: &CircuitName, timeline: &Timeline) -> Result<(), Status> {
         let is_known = !timeline.minutes.is_empty()
@@ -327,20 +308,16 @@ pub(super) fn stalls(
 ) -> Vec<v1::HistoryGap> {
     let lasting = machine.resumption(now, false).map(|_| machine.time()..now);
     let all = machine.stalls().iter().chain(others).chain(lasting);
-    all.map(|stall| v1::HistoryGap {
-        from: Some(convert::timestamp(stall.start)),
-        to: Some(convert::timestamp(stall.end)),
-    })
-    .collect()
+    all.map(|stall| gap(stall.start, stall.end)).collect()
 }
 
 pub(super) fn gaps(gaps: &[Gap]) -> Vec<v1::HistoryGap> {
-    let gaps = gaps.iter();
-    gaps.map(|gap| v1::HistoryGap {
-        from: Some(convert::timestamp(gap.from)),
-        to: Some(convert::timestamp(gap.to)),
-    })
-    .collect()
+    gaps.iter().map(|each| gap(each.from, each.to)).collect()
+}
+
+fn gap(from: ClusterTime, to: ClusterTime) -> v1::HistoryGap {
+    let [from, to] = [from, to].map(|time| Some(convert::timestamp(time)));
+    v1::HistoryGap { from, to }
 }
 
 /// Runs a trial. The response has no header.

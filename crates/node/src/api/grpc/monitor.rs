@@ -22,7 +22,7 @@ use brama_proto::v1::monitor_server::Monitor;
 use brama_proto::{convert, v1};
 use brama_raft::MemberStatus;
 
-use super::{open, read_frozen, selector};
+use super::{RpcResult, open, read_frozen, selector};
 use crate::access::{self, Origin};
 use crate::api::Api;
 use crate::errors;
@@ -52,7 +52,7 @@ impl Monitor for Api {
     async fn list_incidents(
         &self,
         request: Request<v1::ListIncidentsRequest>,
-    ) -> Result<Response<v1::ListIncidentsResponse>, Status> {
+    ) -> RpcResult<v1::ListIncidentsResponse> {
         let (message, deadline) = open(request)?;
         self.incidents(message, deadline).await.map(Response::new)
     }
@@ -60,7 +60,7 @@ impl Monitor for Api {
     async fn list_traffic(
         &self,
         request: Request<v1::ListTrafficRequest>,
-    ) -> Result<Response<v1::ListTrafficResponse>, Status> {
+    ) -> RpcResult<v1::ListTrafficResponse> {
         let (message, deadline) = open(request)?;
         let limit = limit(message.limit, 100, 1000)?;
         let selector = selector(message.selector)?;
@@ -132,7 +132,7 @@ impl Monitor for Api {
     async fn list_clients(
         &self,
         request: Request<v1::ListClientsRequest>,
-    ) -> Result<Response<v1::ListClientsResponse>, Status> {
+    ) -> RpcResult<v1::ListClientsResponse> {
         let (message, deadline) = open(request)?;
         let limit = limit(message.limit, 1000, 10_000)?;
         let is_of_session = !message.session_id.is_empty();
@@ -168,7 +168,7 @@ impl Monitor for Api {
     async fn list_callers(
         &self,
         request: Request<v1::ListCallersRequest>,
-    ) -> Result<Response<v1::ListCallersResponse>, Status> {
+    ) -> RpcResult<v1::ListCallersResponse> {
         let (message, deadline) = open(request)?;
         let limit = limit(message.limit, 100, 1000)?;
         let name = allowed_name(message.name.as_ref())?;
@@ -232,7 +232,7 @@ impl Monitor for Api {
     async fn list_dependencies(
         &self,
         request: Request<v1::ListDependenciesRequest>,
-    ) -> Result<Response<v1::ListDependenciesResponse>, Status> {
+    ) -> RpcResult<v1::ListDependenciesResponse> {
         let (message, deadline) = open(request)?;
         let question = v1::NodeClientsRequest {
             service: Some(message.service),
@@ -277,7 +277,7 @@ impl Monitor for Api {
     async fn get_identity(
         &self,
         request: Request<v1::GetIdentityRequest>,
-    ) -> Result<Response<v1::GetIdentityResponse>, Status> {
+    ) -> RpcResult<v1::GetIdentityResponse> {
         open(request)?;
         let rights = access::current().and_then(|caller| caller.rights().cloned());
         let rights = rights.unwrap_or(Rights::ALL);
@@ -292,14 +292,14 @@ impl Monitor for Api {
     async fn node_clients(
         &self,
         request: Request<v1::NodeClientsRequest>,
-    ) -> Result<Response<v1::NodeClientsResponse>, Status> {
+    ) -> RpcResult<v1::NodeClientsResponse> {
         let (message, _) = open(request)?;
         self.own_clients(client_query(&message)?).await.map(Response::new)
     }
 }
 
 impl Api {
-    fn current_header(&self) -> Option<v1::ResponseHeader> {
+    pub(super) fn current_header(&self) -> Option<v1::ResponseHeader> {
         self.header(self.replica.read(Machine::revision))
     }
 

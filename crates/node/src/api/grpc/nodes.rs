@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::timeout;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 use brama_proto::v1;
 use brama_proto::v1::cluster_client::ClusterClient;
 use brama_proto::v1::nodes_server::Nodes;
 use brama_raft::MemberStatus;
 
-use super::open;
+use super::{RpcResult, open};
 use crate::access;
 use crate::api::Api;
 
@@ -20,10 +20,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[tonic::async_trait]
 impl Nodes for Api {
-    async fn list(
-        &self,
-        request: Request<v1::ListNodesRequest>,
-    ) -> Result<Response<v1::ListNodesResponse>, Status> {
+    async fn list(&self, request: Request<v1::ListNodesRequest>) -> RpcResult<v1::ListNodesResponse> {
         open(request)?;
         let members = self.replica.status().members;
         let mut nodes = join_all(members.into_iter().map(|member| self.ask(member))).await;
@@ -32,9 +29,8 @@ impl Nodes for Api {
                 status.circuits = visible;
             }
         }
-        let revision = self.replica.read(|machine| machine.revision());
         Ok(Response::new(v1::ListNodesResponse {
-            header: self.header(revision),
+            header: self.current_header(),
             contact: contact(self.replica.node_id(), &nodes).to_owned(),
             nodes,
         }))

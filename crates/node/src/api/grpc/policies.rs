@@ -17,7 +17,7 @@ use brama_proto::v1::policies_server::Policies;
 use brama_proto::{convert, v1};
 use v1::consistency::Level;
 
-use super::{deadline, open, pagination, read_frozen};
+use super::{RpcResult, deadline, open, pagination, read_frozen};
 use crate::api::{Api, unexpected};
 use crate::{access, errors};
 
@@ -35,7 +35,7 @@ impl Policies for Api {
     async fn export(
         &self,
         request: Request<v1::ExportPoliciesRequest>,
-    ) -> Result<Response<v1::ExportPoliciesResponse>, Status> {
+    ) -> RpcResult<v1::ExportPoliciesResponse> {
         let (message, deadline) = open(request)?;
         let query = ExportQuery {
             owner: message.owner.map(Name::new),
@@ -69,18 +69,12 @@ impl Policies for Api {
         Ok(Response::new(response))
     }
 
-    async fn list_kept(
-        &self,
-        request: Request<v1::ListKeptRequest>,
-    ) -> Result<Response<v1::ListKeptResponse>, Status> {
+    async fn list_kept(&self, request: Request<v1::ListKeptRequest>) -> RpcResult<v1::ListKeptResponse> {
         let (message, deadline) = open(request)?;
         self.kept_page(message, deadline).await.map(Response::new)
     }
 
-    async fn diff(
-        &self,
-        request: Request<v1::DiffPoliciesRequest>,
-    ) -> Result<Response<v1::ApplyPoliciesResponse>, Status> {
+    async fn diff(&self, request: Request<v1::DiffPoliciesRequest>) -> RpcResult<v1::ApplyPoliciesResponse> {
         let deadline = deadline(request.metadata());
         let trial = self.try_entries(request.into_inner().into(), deadline).await?;
         self.respond_with(trial).await
@@ -89,7 +83,7 @@ impl Policies for Api {
     async fn apply(
         &self,
         request: Request<v1::ApplyPoliciesRequest>,
-    ) -> Result<Response<v1::ApplyPoliciesResponse>, Status> {
+    ) -> RpcResult<v1::ApplyPoliciesResponse> {
         let deadline = deadline(request.metadata());
         let mut trial = self.try_entries(request.into_inner(), deadline).await?;
         // Neither a refusal nor a repetition enters the log.
@@ -136,7 +130,7 @@ impl Api {
     }
 
     /// The response has texts for up to 11,000 entries, so a thread for blocking work writes it.
-    async fn respond_with(&self, trial: Trial) -> Result<Response<v1::ApplyPoliciesResponse>, Status> {
+    async fn respond_with(&self, trial: Trial) -> RpcResult<v1::ApplyPoliciesResponse> {
         let header = self.header(trial.revision);
         let written = tokio::task::spawn_blocking(move || v1::ApplyPoliciesResponse {
             header,
@@ -178,7 +172,5 @@ impl Api {
 
 /// The scopes of the caller. Empty: all.
 fn own_scopes() -> Vec<Pattern> {
-    access::limited_rights()
-        .map(|rights| rights.scopes)
-        .unwrap_or_default()
+    access::limited_rights().map_or_default(|rights| rights.scopes)
 }

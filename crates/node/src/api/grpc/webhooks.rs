@@ -13,7 +13,7 @@ use brama_core::{Command, Machine, Name};
 use brama_proto::v1::webhooks_server::Webhooks;
 use brama_proto::{convert, v1};
 
-use super::{open, read_frozen, selector};
+use super::{RpcResult, open, read_frozen, selector};
 use crate::api::Api;
 use crate::errors;
 use crate::tasks::webhooks::Target;
@@ -23,7 +23,7 @@ impl Webhooks for Api {
     async fn add_webhook(
         &self,
         request: Request<v1::AddWebhookRequest>,
-    ) -> Result<Response<v1::AddWebhookResponse>, Status> {
+    ) -> RpcResult<v1::AddWebhookResponse> {
         let (message, deadline) = open(request)?;
         Target::parse(&message.url).map_err(|problem| errors::invalid("url", problem))?;
         let key: [u8; 32] = rand::random();
@@ -51,7 +51,7 @@ impl Webhooks for Api {
     async fn list_webhooks(
         &self,
         request: Request<v1::ListWebhooksRequest>,
-    ) -> Result<Response<v1::ListWebhooksResponse>, Status> {
+    ) -> RpcResult<v1::ListWebhooksResponse> {
         let (message, deadline) = open(request)?;
         self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
             .await?;
@@ -75,7 +75,7 @@ impl Webhooks for Api {
     async fn remove_webhook(
         &self,
         request: Request<v1::RemoveWebhookRequest>,
-    ) -> Result<Response<v1::RemoveWebhookResponse>, Status> {
+    ) -> RpcResult<v1::RemoveWebhookResponse> {
         let (message, deadline) = open(request)?;
         let caller = convert::caller(message.actor, message.origin);
         let (before, name) = (self.replica.read(Machine::freeze), message.name.clone());
@@ -97,7 +97,7 @@ impl Webhooks for Api {
     async fn pause_webhook(
         &self,
         request: Request<v1::PauseWebhookRequest>,
-    ) -> Result<Response<v1::WebhookResponse>, Status> {
+    ) -> RpcResult<v1::WebhookResponse> {
         let (message, deadline) = open(request)?;
         let caller = convert::caller(message.actor, message.origin);
         let (_, header) = self
@@ -109,7 +109,7 @@ impl Webhooks for Api {
     async fn resume_webhook(
         &self,
         request: Request<v1::ResumeWebhookRequest>,
-    ) -> Result<Response<v1::WebhookResponse>, Status> {
+    ) -> RpcResult<v1::WebhookResponse> {
         let (message, deadline) = open(request)?;
         let caller = convert::caller(message.actor, message.origin);
         let action = Action::Resume {
@@ -124,7 +124,7 @@ impl Webhooks for Api {
     async fn test_webhook(
         &self,
         request: Request<v1::TestWebhookRequest>,
-    ) -> Result<Response<v1::TestWebhookResponse>, Status> {
+    ) -> RpcResult<v1::TestWebhookResponse> {
         let (message, deadline) = open(request)?;
         self.ensure_consistency(None, Level::Linearizable(true), deadline)
             .await?;
@@ -134,7 +134,7 @@ impl Webhooks for Api {
         let webhook = webhook.ok_or_else(|| errors::invalid("name", "is not the name of a webhook"))?;
         let sent = self.webhooks.send_test(&webhook, deadline).await;
         Ok(Response::new(v1::TestWebhookResponse {
-            header: self.header(self.replica.read(Machine::revision)),
+            header: self.current_header(),
             delivered: sent.is_ok(),
             problem: sent.err().map(|problem| problem.to_string()),
         }))

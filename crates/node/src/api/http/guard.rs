@@ -10,7 +10,6 @@
 //!   `Host`. gRPC needs HTTP/2, which browsers do not speak without TLS, so only gRPC requests over
 //!   HTTP/1.1 are checked.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
@@ -101,15 +100,7 @@ fn without_port(host: &str) -> &str {
 }
 
 fn is_loopback(host: &str) -> bool {
-    let name = without_port(host);
-    let address = name
-        .strip_prefix('[')
-        .and_then(|name| name.strip_suffix(']'))
-        .unwrap_or(name);
-    match address.parse::<IpAddr>() {
-        Ok(address) => address.to_canonical().is_loopback(),
-        Err(_) => name.eq_ignore_ascii_case("localhost"),
-    }
+    brama_proto::authorization::is_loopback_host(without_port(host))
 }
 
 /// Middleware: rejects requests that name a foreign host.

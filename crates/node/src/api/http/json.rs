@@ -54,7 +54,14 @@ pub(crate) fn router(
     access: Option<Arc<AccessControl>>,
 ) -> Router {
     let routes = route::all();
-    let calls = Calls::new(services, replica, stats, guard.clone(), access);
+    let calls = Calls {
+        services,
+        replica,
+        stats,
+        guard: guard.clone(),
+        access,
+        skipping: Arc::default(),
+    };
     let document = async || ([(CONTENT_TYPE, "application/json")], DOCUMENT.clone());
     let mut router = Router::new().route("/openapi.json", get(document));
     for route in routes {

@@ -39,33 +39,16 @@ pub(super) const PREFIX_BYTES: usize = 5;
 /// What all routes share. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Calls {
-    services: Router,
-    replica: Replica,
-    stats: Arc<RequestStats>,
-    guard: Guard,
-    access: Option<Arc<AccessControl>>,
+    pub(super) services: Router,
+    pub(super) replica: Replica,
+    pub(super) stats: Arc<RequestStats>,
+    pub(super) guard: Guard,
+    pub(super) access: Option<Arc<AccessControl>>,
     /// The tasks that skip the bodies of refused requests.
-    skipping: Arc<Mutex<JoinSet<()>>>,
+    pub(super) skipping: Arc<Mutex<JoinSet<()>>>,
 }
 
 impl Calls {
-    pub(super) fn new(
-        services: Router,
-        replica: Replica,
-        stats: Arc<RequestStats>,
-        guard: Guard,
-        access: Option<Arc<AccessControl>>,
-    ) -> Self {
-        Self {
-            services,
-            replica,
-            stats,
-            guard,
-            access,
-            skipping: Arc::default(),
-        }
-    }
-
     /// Responds to a request of this route.
     pub(super) async fn respond(&self, route: &Route, request: Request) -> Response {
         match self.try_respond(route, request).await {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use prost_reflect::{Cardinality, EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 
 use brama_core::event::EventSelector;
@@ -179,9 +180,11 @@ impl Schemas {
 /// The limits that the node checks, by message, by field, and with `[]` for the elements of a list.
 /// Lengths are in bytes, so they are exact for ASCII.
 fn limits() -> BTreeMap<String, Value> {
-    let name = json!({
-        "minLength": 1, "maxLength": MAX_NAME_BYTES, "pattern": "^[^\\u0000-\\u001f\\u007f-\\u009f]+$",
-    });
+    let text = |max: usize| json!({ "minLength": 1, "maxLength": max, "pattern": "^[^\\u0000-\\u001f\\u007f-\\u009f]+$" });
+    let max_items = |max: usize| json!({ "maxItems": max });
+    let required = |fields: &[&str]| json!({ "required": fields });
+    let name = text(MAX_NAME_BYTES);
+    let inactive_ms = between(1, MAX_INACTIVE_THRESHOLD_MS);
     let metadata = json!({
         "maxProperties": MAX_METADATA_ENTRIES,
         "propertyNames": { "minLength": 1, "maxLength": MAX_METADATA_KEY_BYTES },
@@ -204,63 +207,46 @@ fn limits() -> BTreeMap<String, Value> {
     let mode_ms = json!({ "minimum": 1, "maximum": MAX_MODE_MS });
     let normal_with_end =
         json!({ "required": ["duration_ms"], "properties": { "mode": { "const": "normal" } } });
+    let set_mode = json!({ "required": ["mode"], "not": normal_with_end });
     let plain_name =
         json!({ "minLength": 1, "maxLength": MAX_TOKEN_NAME_BYTES, "pattern": "^[A-Za-z0-9._-]+$" });
     let actions = ["open", "close", "reset", "set_mode", "configure", "unregister"];
     let with_action =
         |name: &str| json!({ "required": [name], "properties": { name: { "type": "object" } } });
     let others = [
-        ("CircuitName", json!({ "required": ["identifier"] })),
+        ("CircuitName", required(&["identifier"])),
         ("CircuitName.scope", name.clone()),
         ("CircuitName.identifier", name.clone()),
-        ("RegisterRequest", json!({ "required": ["name"] })),
+        ("RegisterRequest", required(&["name"])),
         ("RegisterRequest.metadata", metadata),
         ("Expiry", json!({ "minProperties": 1 })),
         ("Expiry.ms", ms),
         ("Expiry.never", json!({ "const": true })),
         ("Window", json!({ "minProperties": 1 })),
-        (
-            "Window.ms",
-            json!({ "minimum": WINDOW_MS.start(), "maximum": WINDOW_MS.end() }),
-        ),
-        (
-            "Window.calls",
-            json!({ "minimum": WINDOW_CALLS.start(), "maximum": WINDOW_CALLS.end() }),
-        ),
+        ("Window.ms", between(WINDOW_MS.start(), WINDOW_MS.end())),
+        ("Window.calls", between(WINDOW_CALLS.start(), WINDOW_CALLS.end())),
         (
             "ClassRules.rules",
             json!({
                 "maxProperties": MAX_CLASSES,
-                "propertyNames": { "minLength": 1, "maxLength": MAX_CLASS_BYTES, "pattern": name["pattern"] },
+                "propertyNames": text(MAX_CLASS_BYTES),
             }),
         ),
-        ("ClassRules.remove", json!({ "maxItems": MAX_CLASSES })),
-        (
-            "ClassRules.remove[]",
-            json!({ "minLength": 1, "maxLength": MAX_CLASS_BYTES, "pattern": name["pattern"] }),
-        ),
-        ("Services.names", json!({ "maxItems": MAX_BACKGROUND_SERVICES })),
-        (
-            "Services.names[]",
-            json!({ "minLength": 1, "maxLength": MAX_CALLER_BYTES, "pattern": name["pattern"] }),
-        ),
+        ("ClassRules.remove", max_items(MAX_CLASSES)),
+        ("ClassRules.remove[]", text(MAX_CLASS_BYTES)),
+        ("Services.names", max_items(MAX_BACKGROUND_SERVICES)),
+        ("Services.names[]", text(MAX_CALLER_BYTES)),
         ("ClassRule", json!({ "minProperties": 1 })),
         ("ClassRule.max_attempts", at_least_one.clone()),
         ("ClassRule.ignored", json!({ "const": true })),
-        (
-            "GlobalOptions.inactive_threshold_ms",
-            json!({ "minimum": 1, "maximum": MAX_INACTIVE_THRESHOLD_MS }),
-        ),
+        ("GlobalOptions.inactive_threshold_ms", inactive_ms.clone()),
         (
             "GlobalOptions.cleanup_interval_ms",
-            json!({ "minimum": MIN_CLEANUP_INTERVAL_MS, "maximum": MAX_EXPIRY_MS }),
+            between(MIN_CLEANUP_INTERVAL_MS, MAX_EXPIRY_MS),
         ),
-        (
-            "GlobalOptions.configured_inactive_threshold_ms",
-            json!({ "minimum": 1, "maximum": MAX_INACTIVE_THRESHOLD_MS }),
-        ),
-        ("ReportItem.order", json!({ "maxItems": MAX_LISTED_OUTCOMES })),
-        ("CallResults.order", json!({ "maxItems": MAX_LISTED_OUTCOMES })),
+        ("GlobalOptions.configured_inactive_threshold_ms", inactive_ms),
+        ("ReportItem.order", max_items(MAX_LISTED_OUTCOMES)),
+        ("CallResults.order", max_items(MAX_LISTED_OUTCOMES)),
         ("ConfigureRequest.clear[]", json!({ "enum": options })),
         ("Selector.scope", pattern.clone()),
         ("Selector.identifier", pattern),
@@ -272,18 +258,15 @@ fn limits() -> BTreeMap<String, Value> {
                 "additionalProperties": { "type": "string", "maxLength": MAX_PATTERN_BYTES },
             }),
         ),
-        ("Selector.states", json!({ "maxItems": StateName::ALL.len() })),
+        ("Selector.states", max_items(StateName::ALL.len())),
         ("Selector.states[]", specified.clone()),
-        ("Selector.modes", json!({ "maxItems": Mode::ALL.len() })),
+        ("Selector.modes", max_items(Mode::ALL.len())),
         (
             "Selector.conditions[]",
             json!({ "not": { "enum": ["unspecified", "failing"] } }),
         ),
         ("Selector.modes[]", specified.clone()),
-        (
-            "SetModeRequest",
-            json!({ "required": ["mode"], "not": normal_with_end }),
-        ),
+        ("SetModeRequest", set_mode.clone()),
         ("SetModeRequest.mode", specified.clone()),
         ("SetModeRequest.duration_ms", mode_ms.clone()),
         (
@@ -291,80 +274,59 @@ fn limits() -> BTreeMap<String, Value> {
             json!({ "required": ["selector"], "oneOf": actions.map(with_action) }),
         ),
         ("BulkRequest.command_id", permit.clone()),
-        (
-            "BulkSetMode",
-            json!({ "required": ["mode"], "not": normal_with_end }),
-        ),
+        ("BulkSetMode", set_mode),
         ("BulkSetMode.mode", specified.clone()),
         ("BulkSetMode.duration_ms", mode_ms),
         ("BulkConfigure.clear[]", json!({ "enum": options_of_circuits })),
-        ("PreviewBulkRequest", json!({ "required": ["command"] })),
-        ("PreviewBulkRequest.page_size", json!({ "maximum": 1000 })),
+        ("PreviewBulkRequest", required(&["command"])),
+        ("PreviewBulkRequest.page_size", at_most(1000)),
         ("Profile.name", name.clone()),
         ("Profile.base", name.clone()),
-        ("Profile.bindings", json!({ "maxItems": MAX_BINDINGS })),
+        ("Profile.bindings", max_items(MAX_BINDINGS)),
         ("Profile.bindings[]", binding.clone()),
-        ("ApplyPoliciesRequest", json!({ "required": ["owner"] })),
+        ("ApplyPoliciesRequest", required(&["owner"])),
         ("ApplyPoliciesRequest.owner", name.clone()),
         ("ApplyPoliciesRequest.other_owners[]", name.clone()),
-        (
-            "ApplyPoliciesRequest.circuits",
-            json!({ "maxItems": MAX_APPLIED }),
-        ),
-        (
-            "ApplyPoliciesRequest.profiles",
-            json!({ "maxItems": MAX_PROFILES }),
-        ),
-        ("DiffPoliciesRequest", json!({ "required": ["owner"] })),
+        ("ApplyPoliciesRequest.circuits", max_items(MAX_APPLIED)),
+        ("ApplyPoliciesRequest.profiles", max_items(MAX_PROFILES)),
+        ("DiffPoliciesRequest", required(&["owner"])),
         ("DiffPoliciesRequest.owner", name.clone()),
         ("DiffPoliciesRequest.other_owners[]", name.clone()),
-        ("DiffPoliciesRequest.circuits", json!({ "maxItems": MAX_APPLIED })),
-        (
-            "DiffPoliciesRequest.profiles",
-            json!({ "maxItems": MAX_PROFILES }),
-        ),
-        ("CircuitEntry", json!({ "required": ["name"] })),
+        ("DiffPoliciesRequest.circuits", max_items(MAX_APPLIED)),
+        ("DiffPoliciesRequest.profiles", max_items(MAX_PROFILES)),
+        ("CircuitEntry", required(&["name"])),
         ("CircuitEntry.owner", name.clone()),
         ("DefaultsEntry.owner", name.clone()),
-        ("ProfileEntry", json!({ "required": ["name"] })),
+        ("ProfileEntry", required(&["name"])),
         ("ProfileEntry.name", name.clone()),
         ("ProfileEntry.owner", name.clone()),
         ("ProfileEntry.base", name.clone()),
-        ("ProfileEntry.bindings", json!({ "maxItems": MAX_BINDINGS })),
+        ("ProfileEntry.bindings", max_items(MAX_BINDINGS)),
         ("ProfileEntry.bindings[]", binding.clone()),
         ("RemoveProfileRequest.name", name.clone()),
         ("SetLimitsRequest.max_circuits", at_least_one.clone()),
         ("SetLimitsRequest.max_sessions", at_least_one.clone()),
         ("SetLimitsRequest.max_events", at_least_one.clone()),
         ("SetLimitsRequest.max_event_bytes", at_least_one.clone()),
-        ("CreateTokenRequest", json!({ "required": ["name", "role"] })),
+        ("CreateTokenRequest", required(&["name", "role"])),
         ("CreateTokenRequest.name", plain_name.clone()),
         ("CreateTokenRequest.role", specified.clone()),
-        (
-            "CreateTokenRequest.scopes",
-            json!({ "maxItems": MAX_TOKEN_SCOPES }),
-        ),
+        ("CreateTokenRequest.scopes", max_items(MAX_TOKEN_SCOPES)),
         (
             "CreateTokenRequest.scopes[]",
             json!({ "maxLength": MAX_NAME_BYTES, "pattern": "^[^*\\u0000-\\u001f\\u007f-\\u009f]*\\*?$" }),
         ),
         ("CreateTokenRequest.expires_in_ms", at_least_one.clone()),
         ("RevokeTokenRequest.name", name),
-        ("ReadHistoryRequest.since_ms", json!({ "maximum": MAX_SINCE_MS })),
-        (
-            "ReadHistoryRequest.max_events",
-            json!({ "maximum": MAX_HISTORY_EVENTS }),
-        ),
-        (
-            "ListIncidentsRequest.since_ms",
-            json!({ "maximum": MAX_SINCE_MS }),
-        ),
-        ("ListIncidentsRequest.limit", json!({ "maximum": 10_000 })),
-        ("ListTrafficRequest.limit", json!({ "maximum": 1000 })),
-        ("ListClientsRequest.limit", json!({ "maximum": 10_000 })),
+        ("ReadHistoryRequest.since_ms", at_most(MAX_SINCE_MS)),
+        ("ReadHistoryRequest.max_events", at_most(MAX_HISTORY_EVENTS)),
+        ("ListIncidentsRequest.since_ms", at_most(MAX_SINCE_MS)),
+        ("ListIncidentsRequest.limit", at_most(10_000)),
+        ("ListTrafficRequest.limit", at_most(1000)),
+        ("ListClientsRequest.limit", at_most(10_000)),
         ("ListClientsRequest.session_id", permit.clone()),
-        ("ListCallersRequest.limit", json!({ "maximum": 1000 })),
-        ("AddWebhookRequest", json!({ "required": ["name", "url"] })),
+        ("ListCallersRequest.limit", at_most(1000)),
+        ("AddWebhookRequest", required(&["name", "url"])),
         ("AddWebhookRequest.name", plain_name.clone()),
         (
             "AddWebhookRequest.url",
@@ -375,24 +337,21 @@ fn limits() -> BTreeMap<String, Value> {
             "AddWebhookRequest.routing_key",
             json!({ "maxLength": MAX_ROUTING_KEY_BYTES, "pattern": "^[!-~]+$" }),
         ),
-        (
-            "AddWebhookRequest.min_duration_ms",
-            json!({ "maximum": MAX_MIN_DURATION_MS }),
-        ),
+        ("AddWebhookRequest.min_duration_ms", at_most(MAX_MIN_DURATION_MS)),
         ("RemoveWebhookRequest.name", plain_name.clone()),
         ("PauseWebhookRequest.name", plain_name.clone()),
         ("ResumeWebhookRequest.name", plain_name.clone()),
         ("TestWebhookRequest.name", plain_name),
-        ("AuditRequest.since_ms", json!({ "maximum": MAX_SINCE_MS })),
-        ("TryPolicyRequest.since_ms", json!({ "maximum": MAX_SINCE_MS })),
-        ("ListRequest.page_size", json!({ "maximum": 1000 })),
+        ("AuditRequest.since_ms", at_most(MAX_SINCE_MS)),
+        ("TryPolicyRequest.since_ms", at_most(MAX_SINCE_MS)),
+        ("ListRequest.page_size", at_most(1000)),
         ("ListRequest.states[]", specified.clone()),
         ("ListRequest.conditions[]", specified.clone()),
         ("ListTrafficRequest.conditions[]", specified.clone()),
         ("AcquireRequest.permit_id", permit.clone()),
         ("SuccessRequest.permit_id", permit.clone()),
         ("FailureRequest.permit_id", permit.clone()),
-        ("ReportRequest", json!({ "required": ["items"] })),
+        ("ReportRequest", required(&["items"])),
         (
             "ReportRequest.items",
             json!({ "minItems": 1, "maxItems": MAX_REPORT_ITEMS }),
@@ -408,9 +367,9 @@ fn limits() -> BTreeMap<String, Value> {
             }),
         ),
         ("ReportItem.permit_id", permit),
-        ("ReportItem.outcomes", json!({ "maxItems": MAX_LISTED_OUTCOMES })),
+        ("ReportItem.outcomes", max_items(MAX_LISTED_OUTCOMES)),
         ("ReportItem.outcomes[]", specified),
-        ("Session", json!({ "required": ["id", "sequence"] })),
+        ("Session", required(&["id", "sequence"])),
         ("Session.id", json!({ "pattern": "^[0-9a-f]{32}$" })),
         ("Session.sequence", at_least_one.clone()),
         ("Summary.failures", count.clone()),
@@ -419,10 +378,7 @@ fn limits() -> BTreeMap<String, Value> {
         ("Summary.rejected", count),
         ("SubscribeRequest.events[]", json!({ "enum": events })),
         ("SubscribeRequest.filter", json!({ "maxLength": 1024 })),
-        (
-            "AddLearnerRequest",
-            json!({ "required": ["node_id", "peer_address"] }),
-        ),
+        ("AddLearnerRequest", required(&["node_id", "peer_address"])),
         ("AddLearnerRequest.node_id", at_least_one.clone()),
         ("AddLearnerRequest.peer_address", json!({ "minLength": 1 })),
         ("PromoteRequest.node_id", at_least_one.clone()),
@@ -435,6 +391,14 @@ fn limits() -> BTreeMap<String, Value> {
     of_policy
         .chain(others.map(|(key, limits)| (key.to_owned(), limits)))
         .collect()
+}
+
+fn at_most(max: impl Serialize) -> Value {
+    json!({ "maximum": max })
+}
+
+fn between<T: Serialize>(min: T, max: T) -> Value {
+    json!({ "minimum": min, "maximum": max })
 }
 
 /// `None`: the type of the field has the limits.
