@@ -197,22 +197,9 @@ pub(crate) fn sample() -> Event {
             })),
             summary: Some(Summary::default()),
             report: Some(Box::new(ReportDetails {
-                sample: None,
                 classes: vec![("timeout".into(), 5)],
                 retry_after_ms: Some(1000),
-                order: Default::default(),
-                results: None,
-                consecutive: None,
-                shares_events: false,
-                calls_per_pick: 0,
-                load: None,
-                facts: Vec::new(),
-                offline: None,
-                findings: Vec::new(),
-                times: Default::default(),
-                client_errors: Default::default(),
-                unanswered: None,
-                streams: Default::default(),
+                ..ReportDetails::default()
             })),
             reporters: 2,
             caller: Caller {

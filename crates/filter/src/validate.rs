@@ -114,15 +114,7 @@ pub(crate) struct Needs {
 /// # Errors
 /// The problem, as the continuation of "filter ".
 pub(crate) fn expression(expression: &IdedExpr) -> Result<Needs, String> {
-    let mut validator = Validator {
-        nodes: 0,
-        cost: 0,
-        variables: Vec::new(),
-        in_macro: false,
-        patterns: HashMap::new(),
-        named_fields: Vec::new(),
-        uses_of_event: 0,
-    };
+    let mut validator = Validator::default();
     validator.visit(expression)?;
     if !is_predicate(&expression.expr) {
         return Err("must be true or false, such as a comparison".to_owned());
@@ -153,6 +145,7 @@ fn is_predicate(expression: &Expr) -> bool {
     }
 }
 
+#[derive(Default)]
 struct Validator {
     /// The nodes outside of macros so far, or those in the body of the current macro.
     nodes: usize,

@@ -15,12 +15,7 @@ const FIRST_TOKEN: &str = "first";
 
 impl Machine {
     pub(super) fn create_token(&mut self, create: &CreateToken) -> Answer {
-        let CreateToken {
-            name,
-            credential,
-            rights,
-            caller,
-        } = create;
+        let name = &create.name;
         let mut tokens = (*self.state.tokens).clone();
         tokens.remove_expired(self.state.time);
         if tokens.get(name).is_some() {
@@ -34,11 +29,11 @@ impl Machine {
         }
         let token = Token {
             name: name.clone(),
-            credential: credential.clone(),
-            rights: rights.clone(),
+            credential: create.credential.clone(),
+            rights: create.rights.clone(),
             created_at: self.state.time,
         };
-        self.record_token(EventKind::TokenCreated, &token, caller);
+        self.record_token(EventKind::TokenCreated, &token, &create.caller);
         tokens.add(token);
         self.state.tokens = Arc::new(tokens);
         self.count_limited_scopes();

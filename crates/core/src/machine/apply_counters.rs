@@ -173,11 +173,10 @@ impl ApplyCounters {
         self.items[result] += 1;
         if result < 2 {
             self.slow_calls = self.slow_calls.saturating_add(outcomes.slow);
-        }
-        match result {
-            0 | 1 if ignores_failures => self.outcomes.add(&without_failures(outcomes)),
-            0 | 1 => self.outcomes.add(outcomes),
-            _ => {}
+            match ignores_failures {
+                true => self.outcomes.add(&without_failures(outcomes)),
+                false => self.outcomes.add(outcomes),
+            }
         }
     }
 

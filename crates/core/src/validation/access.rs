@@ -1,5 +1,6 @@
 //! Checks changes of access rights.
 
+use super::text::check_at_most;
 use crate::access::{Rights, Role};
 use crate::command::reply::Refusal;
 use crate::command::{CreateToken, RecordAction, RevokeToken};
@@ -49,11 +50,7 @@ impl Rights {
                            role operate";
             return Err(Refusal::invalid(limit, problem));
         }
-        let found = self.scopes.len();
-        if found > MAX_TOKEN_SCOPES {
-            let problem = format!("has {found} entries, at most {MAX_TOKEN_SCOPES} are allowed");
-            return Err(Refusal::invalid("scopes", problem));
-        }
+        check_at_most("scopes", self.scopes.len(), "entries", MAX_TOKEN_SCOPES)?;
         for (i, scope) in self.scopes.iter().enumerate() {
             let field = format!("scopes[{i}]");
             if !scope.is_name_or_prefix() {

@@ -1,5 +1,6 @@
 //! Checks modes, selectors and bulk commands.
 
+use super::text::check_at_most;
 use crate::command::SetMode;
 use crate::command::bulk::{Bulk, BulkAction};
 use crate::command::reply::Refusal;
@@ -70,11 +71,12 @@ impl Selector {
         };
         check("scope", &self.scope)?;
         check("identifier", &self.identifier)?;
-        if self.metadata.len() > MAX_SELECTOR_METADATA {
-            let found = self.metadata.len();
-            let problem = format!("has {found} conditions, at most {MAX_SELECTOR_METADATA} are allowed");
-            return Err(Refusal::invalid("metadata", problem));
-        }
+        check_at_most(
+            "metadata",
+            self.metadata.len(),
+            "conditions",
+            MAX_SELECTOR_METADATA,
+        )?;
         for (key, pattern) in &self.metadata {
             if key.is_empty() || key.len() > MAX_METADATA_KEY_BYTES {
                 let bytes = key.len();

@@ -1,5 +1,6 @@
 //! Checks commands, apart from the state.
 
+use super::text::check_at_most;
 use crate::command::reply::Refusal;
 use crate::command::{Caller, Command, Configure, Register, SetLimits};
 use crate::controller::decision::{Action, Decision, MAX_CLIENTS};
@@ -156,12 +157,7 @@ impl Caller {
 }
 
 fn check_length(field: &str, text: &str) -> Result<(), Refusal> {
-    let bytes = text.len();
-    if bytes > MAX_CALLER_BYTES {
-        let problem = format!("has {bytes} bytes, at most {MAX_CALLER_BYTES} are allowed");
-        return Err(Refusal::invalid(field, problem));
-    }
-    Ok(())
+    check_at_most(field, text.len(), "bytes", MAX_CALLER_BYTES)
 }
 
 fn validate_decisions(decisions: &[Decision]) -> Result<(), Refusal> {
@@ -178,11 +174,5 @@ fn validate_decisions(decisions: &[Decision]) -> Result<(), Refusal> {
 }
 
 fn validate_length(field: &str, length: usize, max: usize) -> Result<(), Refusal> {
-    if length > max {
-        return Err(Refusal::invalid(
-            field,
-            format!("has {length} entries, at most {max} are allowed"),
-        ));
-    }
-    Ok(())
+    check_at_most(field, length, "entries", max)
 }

@@ -1,5 +1,6 @@
 //! Checks the value of one option of a policy.
 
+use super::text::check_at_most;
 use crate::command::reply::Refusal;
 use crate::limits::{
     MAX_BACKGROUND_BYTES, MAX_BACKGROUND_SERVICES, MAX_CALLER_BYTES, MAX_CLASS_BYTES, MAX_CLASSES,
@@ -112,10 +113,7 @@ fn check_services(field: &'static str, services: &Services) -> Result<(), Refusa
 
 fn check_classes(classes: &ClassRules) -> Result<(), Refusal> {
     const FIELD: &str = "policy.classes";
-    if classes.len() > MAX_CLASSES {
-        let problem = format!("has {} classes, at most {MAX_CLASSES} are allowed", classes.len());
-        return Err(Refusal::invalid(FIELD, problem));
-    }
+    check_at_most(FIELD, classes.len(), "classes", MAX_CLASSES)?;
     let removed = classes.removed().count();
     if removed > MAX_CLASSES {
         let problem = format!(

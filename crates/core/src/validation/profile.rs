@@ -1,5 +1,6 @@
 //! Checks profiles.
 
+use super::text::check_at_most;
 use crate::command::reply::Refusal;
 use crate::command::{PutProfile, RemoveProfile};
 use crate::layers::profile::Profile;
@@ -31,11 +32,7 @@ impl Profile {
         if let Some(base) = &self.base {
             check_name("profile.base", base)?;
         }
-        if self.bindings.len() > MAX_BINDINGS {
-            let found = self.bindings.len();
-            let problem = format!("has {found} selectors, at most {MAX_BINDINGS} are allowed");
-            return Err(Refusal::invalid("profile.bindings", problem));
-        }
+        check_at_most("profile.bindings", self.bindings.len(), "selectors", MAX_BINDINGS)?;
         for (i, binding) in self.bindings.iter().enumerate() {
             let path = format!("profile.bindings[{i}]");
             binding

@@ -1,5 +1,6 @@
 //! Checks reports and summaries.
 
+use super::text::check_at_most;
 use crate::command::reply::Refusal;
 use crate::command::{ReportBatch, ReportItem, SessionStamp};
 use crate::limits::{MAX_CLASSES, MAX_LISTED_OUTCOMES, MAX_OUTCOMES, MAX_REPORT_ITEMS};
@@ -120,10 +121,7 @@ fn check_details(
     if let Some(sample) = sample {
         sample.validate()?;
     }
-    if classes.len() > MAX_CLASSES {
-        let problem = format!("has {} classes, at most {MAX_CLASSES} are allowed", classes.len());
-        return Err(Refusal::invalid("classes", problem));
-    }
+    check_at_most("classes", classes.len(), "classes", MAX_CLASSES)?;
     let mut failures = 0_u64;
     for (i, (class, count)) in classes.iter().enumerate() {
         check_class("classes", class)?;
@@ -188,8 +186,7 @@ impl Summary {
         ];
         for (field, count) in counts {
             if count > MAX_OUTCOMES {
-                let problem = format!("is {count}, at most {MAX_OUTCOMES} are allowed");
-                return Err(Refusal::invalid(format!("summary.{field}"), problem));
+                return fail(field, &format!("is {count}, at most {MAX_OUTCOMES} are allowed"));
             }
         }
         let Self {
@@ -203,23 +200,17 @@ impl Summary {
         } = *self;
         if failures == 0 || successes == 0 {
             // All successes or all failures are a single run.
-            if leading_failures != failures {
-                return fail(
-                    "leading_failures",
-                    "must equal failures when there are no successes, and be 0 without failures",
-                );
-            }
-            if longest_failures != failures {
-                return fail(
-                    "longest_failures",
-                    "must equal failures when there are no successes, and be 0 without failures",
-                );
-            }
-            if trailing_failures != failures {
-                return fail(
-                    "trailing_failures",
-                    "must equal failures when there are no successes, and be 0 without failures",
-                );
+            for (field, run) in [
+                ("leading_failures", leading_failures),
+                ("longest_failures", longest_failures),
+                ("trailing_failures", trailing_failures),
+            ] {
+                if run != failures {
+                    return fail(
+                        field,
+                        "must equal failures when there are no successes, and be 0 without failures",
+                    );
+                }
             }
             if leading_successes != successes {
                 return fail(

@@ -36,16 +36,20 @@ impl CircuitName {
     }
 }
 
+/// Checks a size against its limit. `unit` says what it counts, such as "bytes".
+pub(super) fn check_at_most(field: &str, found: usize, unit: &str, max: usize) -> Result<(), Refusal> {
+    if found <= max {
+        return Ok(());
+    }
+    let problem = format!("has {found} {unit}, at most {max} are allowed");
+    Err(Refusal::invalid(field, problem))
+}
+
 pub(super) fn check_name(field: &'static str, text: &str) -> Result<(), Refusal> {
     if text.is_empty() {
         return Err(Refusal::invalid(field, "must not be empty"));
     }
-    if text.len() > MAX_NAME_BYTES {
-        return Err(Refusal::invalid(
-            field,
-            format!("has {} bytes, at most {MAX_NAME_BYTES} are allowed", text.len()),
-        ));
-    }
+    check_at_most(field, text.len(), "bytes", MAX_NAME_BYTES)?;
     if text.chars().any(char::is_control) {
         return Err(Refusal::invalid(field, "must not contain control characters"));
     }
@@ -57,13 +61,7 @@ pub(super) fn check_name(field: &'static str, text: &str) -> Result<(), Refusal>
 /// # Errors
 /// [`Refusal::InvalidArgument`] that names `reason`.
 pub fn check_reason(reason: Option<&str>) -> Result<(), Refusal> {
-    match reason {
-        Some(text) if text.len() > MAX_REASON_BYTES => Err(Refusal::invalid(
-            "reason",
-            format!("has {} bytes, at most {MAX_REASON_BYTES} are allowed", text.len()),
-        )),
-        _ => Ok(()),
-    }
+    check_at_most("reason", reason.map_or(0, str::len), "bytes", MAX_REASON_BYTES)
 }
 
 impl Metadata {
@@ -75,13 +73,7 @@ impl Metadata {
         if self.is_empty() {
             return Ok(());
         }
-        let n = self.len();
-        if n > MAX_METADATA_ENTRIES {
-            return Err(Refusal::invalid(
-                "metadata",
-                format!("has {n} entries, at most {MAX_METADATA_ENTRIES} are allowed"),
-            ));
-        }
+        check_at_most("metadata", self.len(), "entries", MAX_METADATA_ENTRIES)?;
         for (key, value) in self {
             if key.is_empty() || key.len() > MAX_METADATA_KEY_BYTES {
                 let problem = format!(
