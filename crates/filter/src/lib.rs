@@ -118,9 +118,6 @@ impl Filter {
 
     /// Whether an event passes the filter. An event for which the filter cannot be evaluated does
     /// not pass, for example if its metadata lack a key.
-    ///
-    /// # Errors
-    /// [`TooSlow`].
     pub fn passes(&self, event: &Event) -> Result<bool, TooSlow> {
         let mut shortest = Duration::MAX;
         for _ in 0..ATTEMPTS {

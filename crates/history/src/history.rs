@@ -97,9 +97,6 @@ pub struct Usage {
 impl History {
     /// Opens the history in a folder, and creates it if it does not exist. Continues after what was
     /// recorded before.
-    ///
-    /// # Errors
-    /// If the folder cannot be created or read.
     pub fn open(folder: &Path, cluster: ClusterId) -> Result<Self, StoreError> {
         fs::create_dir_all(folder).map_err(StoreError::io("create", folder))?;
         let store = SledStore::new(folder);

@@ -140,9 +140,6 @@ pub struct Node {
 impl Node {
     /// Starts a node that does not warn about circuits with similar names; see
     /// [`Node::start_with`].
-    ///
-    /// # Errors
-    /// [`StartError`].
     pub async fn start(config: Config) -> Result<Self, StartError> {
         Self::start_with(config, |name| name.into()).await
     }
@@ -152,9 +149,6 @@ impl Node {
     ///
     /// When a circuit is registered, the response lists the circuits whose names `normalize` maps
     /// to the same text.
-    ///
-    /// # Errors
-    /// [`StartError`].
     pub async fn start_with(config: Config, normalize: NormalizeName) -> Result<Self, StartError> {
         Self::start_on(config, normalize, Handle::current()).await
     }
@@ -162,9 +156,6 @@ impl Node {
     /// As [`Node::start_with`], with consensus on another runtime, which must outlive the node.
     /// Thousands of clients can keep a runtime busy for longer than an election timeout. On its
     /// own one, consensus does not wait behind them.
-    ///
-    /// # Errors
-    /// [`StartError`].
     pub async fn start_on(
         config: Config,
         normalize: NormalizeName,

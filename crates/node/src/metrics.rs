@@ -184,9 +184,6 @@ impl Metrics {
 
     /// The metrics of at most `limit` circuits that `rights` include. Reads all circuits, so it
     /// must run on a thread for blocking work.
-    ///
-    /// # Errors
-    /// See [`Metrics::render`].
     pub(crate) fn render_circuits(
         &self,
         replica: &Replica,

@@ -53,9 +53,6 @@ impl Written {
     }
 
     /// A duration, in whole milliseconds.
-    ///
-    /// # Errors
-    /// As [`Written::policy`].
     pub fn milliseconds(&self, source: Source) -> Result<u64, String> {
         duration(&self.0, "", source)
     }

@@ -30,9 +30,6 @@ impl BearerToken {
     }
 
     /// Reads a file that contains only a token.
-    ///
-    /// # Errors
-    /// The file cannot be read, or does not contain one.
     pub fn read(path: &Path) -> io::Result<Self> {
         Self::new(&brama_text::read(path)?)
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it does not contain a token"))

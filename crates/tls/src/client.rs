@@ -58,9 +58,6 @@ impl std::fmt::Debug for ClientTls {
 
 impl ClientTls {
     /// Reads the files.
-    ///
-    /// # Errors
-    /// [`TlsError`].
     pub fn load(files: ClientFiles) -> Result<Self, TlsError> {
         Self::new(files, None)
     }

@@ -42,9 +42,6 @@ pub struct PemFile {
 
 impl PemFile {
     /// Reads a file.
-    ///
-    /// # Errors
-    /// [`TlsError::Read`].
     pub fn read(path: &Path) -> Result<Self, TlsError> {
         match read_pem(path) {
             Ok(text) => Ok(Self {
@@ -59,9 +56,6 @@ impl PemFile {
     }
 
     /// Reads a certificate and its key.
-    ///
-    /// # Errors
-    /// [`TlsError::Read`].
     pub fn read_pair((certificate, key): &(PathBuf, PathBuf)) -> Result<(Self, Self), TlsError> {
         Ok((Self::read(certificate)?, Self::read(key)?))
     }
@@ -74,9 +68,6 @@ impl PemFile {
     }
 
     /// All certificates in the file; at least one.
-    ///
-    /// # Errors
-    /// The file has none, or a damaged one.
     pub fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&self.bytes).collect();
         let certificates = certificates.map_err(|error| self.unusable(error))?;
@@ -129,9 +120,6 @@ impl PemFile {
     }
 
     /// The CAs in the file.
-    ///
-    /// # Errors
-    /// The file has no certificate, or a damaged one.
     pub fn roots(&self) -> Result<Arc<RootCertStore>, TlsError> {
         let mut roots = RootCertStore::empty();
         for certificate in self.certificates()? {
@@ -149,9 +137,6 @@ impl PemFile {
 }
 
 /// The public key of a certificate of any version.
-///
-/// # Errors
-/// The certificate is damaged.
 pub fn public_key(certificate: &CertificateDer<'_>) -> Result<SubjectPublicKeyInfoDer<'static>, der::Error> {
     let parsed = Certificate::from_der(certificate)?;
     Ok(parsed

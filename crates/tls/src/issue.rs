@@ -59,9 +59,6 @@ pub enum IssueError {
 }
 
 /// Creates a CA. Its key signs the certificates of a cluster.
-///
-/// # Errors
-/// [`IssueError`].
 pub fn ca(days: u32) -> Result<Issued, IssueError> {
     let key = KeyPair::generate_for(CA_ALGORITHM).map_err(IssueError::Other)?;
     let mut params = ca_params(&key);
@@ -75,9 +72,6 @@ pub fn ca(days: u32) -> Result<Issued, IssueError> {
 
 /// Creates a certificate. `ca_key`: the key of a CA that [`ca`] has created. `hosts`: the names and
 /// IP addresses by which browsers and other clients know a node.
-///
-/// # Errors
-/// [`IssueError`].
 pub fn certificate(
     ca_key: &str,
     identity: &Identity,
@@ -93,9 +87,6 @@ pub fn certificate(
 }
 
 /// As [`certificate`], with any CA.
-///
-/// # Errors
-/// [`IssueError`].
 pub fn signed_by(
     ca: &Authority,
     identity: &Identity,

@@ -54,9 +54,6 @@ impl NodeTls {
     /// Reads the files. The certificate must belong to the node `id` of `cluster`.
     /// `allows_plain`: also accept connections without TLS, and connect without TLS to nodes that
     /// do not speak it.
-    ///
-    /// # Errors
-    /// [`TlsError`].
     pub fn load(
         files: &CertificateFiles,
         cluster: &str,
@@ -152,9 +149,6 @@ impl NodeTls {
 
     /// Accepts a connection of a node, which must have a certificate unless it uses no TLS. The
     /// caller limits the time.
-    ///
-    /// # Errors
-    /// As [`NodeTls::accept_client`].
     pub async fn accept_node(&self, stream: TcpStream) -> io::Result<Accepted> {
         let config = self.shared.current.load().for_nodes.clone();
         self.accept(stream, config, Port::Nodes).await

@@ -27,9 +27,6 @@ pub fn encode(cluster: ClusterId, revision: u64) -> String {
 }
 
 /// The revision of a cursor of `cluster`.
-///
-/// # Errors
-/// [`CursorError`] if the text is not a cursor of this cluster.
 pub fn decode(cluster: ClusterId, cursor: &str) -> Result<u64, CursorError> {
     let digits = cursor.strip_prefix("c1").ok_or(CursorError::Malformed)?;
     let mut bytes = [0_u8; 32];

@@ -53,9 +53,6 @@ pub fn encode_batch(level: FeatureLevel, batch: &Batch) -> Vec<u8> {
 }
 
 /// Decodes a batch.
-///
-/// # Errors
-/// [`CodecError`] if this version cannot read the bytes.
 pub fn decode_batch(bytes: &[u8]) -> Result<Batch, CodecError> {
     let batch: Batch = decode(bytes, "batch")?;
     check_needs(batch.needs())?;
@@ -68,9 +65,6 @@ pub fn encode_command(level: FeatureLevel, command: &Command) -> Vec<u8> {
 }
 
 /// Decodes a command.
-///
-/// # Errors
-/// See [`decode_batch`].
 pub fn decode_command(bytes: &[u8]) -> Result<Command, CodecError> {
     let command: Command = decode(bytes, "command")?;
     check_needs(command.needs())?;
@@ -83,9 +77,6 @@ pub fn encode_answer(level: FeatureLevel, answer: &Answer) -> Vec<u8> {
 }
 
 /// Decodes an answer.
-///
-/// # Errors
-/// See [`decode_batch`].
 pub fn decode_answer(bytes: &[u8]) -> Result<Answer, CodecError> {
     decode(bytes, "answer")
 }
@@ -139,9 +130,6 @@ fn split_level<'a>(bytes: &'a [u8], what: &'static str) -> Result<(FeatureLevel,
 }
 
 /// Checks whether this program supports the feature level of an encoded batch. Checks nothing else.
-///
-/// # Errors
-/// [`CodecError`] if it does not.
 pub fn check_level(batch: &[u8]) -> Result<(), CodecError> {
     split_level(batch, "batch").map(drop)
 }
@@ -245,9 +233,6 @@ struct BatchHead {
 }
 
 /// Decodes only the time of an encoded batch.
-///
-/// # Errors
-/// [`CodecError`] if this version cannot read the bytes.
 pub fn peek_time(bytes: &[u8]) -> Result<ClusterTime, CodecError> {
     let what = "batch";
     let (level, rest) = split_level(bytes, what)?;

@@ -149,9 +149,6 @@ impl Frozen {
     }
 
     /// Writes a snapshot.
-    ///
-    /// # Errors
-    /// If writing to `out` fails.
     pub fn write_to(&self, out: &mut impl Write) -> io::Result<()> {
         let mut out = Hashing {
             inner: out,
@@ -235,9 +232,6 @@ impl Frozen {
     /// Reads a snapshot, and no bytes after it.
     ///
     /// No input makes it panic, or allocate much more memory than the size of the input.
-    ///
-    /// # Errors
-    /// [`SnapshotError`] if the input is not a snapshot that this program can read.
     pub fn read_from(input: &mut impl Read) -> Result<Self, SnapshotError> {
         let mut input = Hashing {
             inner: input,
@@ -352,9 +346,6 @@ impl Frozen {
 
     /// Checks whether this program supports the version and the feature level of a snapshot. Reads
     /// only its first bytes.
-    ///
-    /// # Errors
-    /// See [`Frozen::read_from`].
     pub fn check_level(input: &mut impl Read) -> Result<(), SnapshotError> {
         read_start(input).map(drop)
     }

@@ -12,9 +12,6 @@ use crate::validation::validate;
 
 impl Command {
     /// Checks the values of a command. The result is the same for every state.
-    ///
-    /// # Errors
-    /// [`Refusal::InvalidArgument`].
     pub fn check_values(&self) -> Result<(), Refusal> {
         validate(self)
     }
@@ -33,9 +30,6 @@ impl Machine {
 
     /// As [`Machine::precheck`], for a command that is applied at `now`. By then, a full table can
     /// have an idle circuit to give up.
-    ///
-    /// # Errors
-    /// See [`Machine::precheck`].
     pub fn precheck_at(&self, command: &Command, now: ClusterTime) -> Result<(), Refusal> {
         let now = now.max(self.state.time);
         command.check_values()?;

@@ -27,9 +27,6 @@ impl Policy {
     /// with the options that it inherits, or that inherit from it.
     ///
     /// Options that the change does not affect were checked when they were set.
-    ///
-    /// # Errors
-    /// [`Refusal::InvalidArgument`] that names `policy.initial_expiry_ms`.
     pub(crate) fn check_change(&self, before: &Self, all: &Self) -> Result<(), Refusal> {
         let range = |policy: &Self| (policy.initial_expiry_ms, policy.max_expiry_ms);
         if range(self) == range(before) {
@@ -40,9 +37,6 @@ impl Policy {
 
     /// Checks that a change by hand pushes no rule of a class out. `self` and `before` have the
     /// rules of all layers.
-    ///
-    /// # Errors
-    /// [`Refusal::InvalidArgument`] that names `policy.classes`.
     pub(crate) fn check_room(&self, before: &Self) -> Result<(), Refusal> {
         let [count, earlier] = [self, before].map(|all| all.classes.as_ref().map_or(0, |rules| rules.len()));
         if count <= MAX_CLASSES.max(earlier) {
@@ -98,9 +92,6 @@ impl Expiry {
 
 impl EffectivePolicy {
     /// Checks that the effective values fit each other. Only used at the first feature level.
-    ///
-    /// # Errors
-    /// [`Refusal::InvalidArgument`] that names `policy.initial_expiry_ms`.
     pub(crate) fn validate(&self) -> Result<(), Refusal> {
         check_expiry_range(self.initial_expiry_ms, self.max_expiry_ms)
     }

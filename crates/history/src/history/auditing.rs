@@ -43,9 +43,6 @@ impl History {
 
     /// The newest changes that the query selects, in [`StoredHistory::audit`]. After `page_end`,
     /// older days are left to the next page.
-    ///
-    /// # Errors
-    /// If a day cannot be read now.
     pub fn audit(&self, query: &AuditQuery, page_end: Instant) -> Result<StoredHistory, StoreError> {
         let mut audit = AuditPage::default();
         // Before the disk: what is written meanwhile is there twice, and not missing.

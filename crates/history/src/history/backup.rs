@@ -99,9 +99,6 @@ pub struct Import {
 
 impl Import {
     /// Adds the next part.
-    ///
-    /// # Errors
-    /// If it cannot be written.
     pub fn add(&mut self, part: Part) -> Result<(), StoreError> {
         match part {
             Part::Minutes(headers) => {
@@ -130,9 +127,6 @@ impl Import {
     }
 
     /// Completes the last hour and closes the files. Returns the number of minutes.
-    ///
-    /// # Errors
-    /// If they cannot be written.
     pub fn finish(mut self) -> Result<u64, StoreError> {
         self.end_hour(None)?;
         self.history.close();

@@ -62,18 +62,12 @@ impl History {
     }
 
     /// The headers of the complete minutes of an hour.
-    ///
-    /// # Errors
-    /// If the day cannot be opened.
     pub fn headers(&self, day: Day, hour: u8) -> Result<Vec<MinuteHeader>, StoreError> {
         let headers = self.with_day(day, false, |store| Ok(store.headers(hour)))?;
         Ok(headers.unwrap_or_default())
     }
 
     /// Calls `visit` with the records of all circuits of an hour.
-    ///
-    /// # Errors
-    /// If they cannot be read.
     pub fn read_hour(
         &self,
         day: Day,
@@ -85,9 +79,6 @@ impl History {
     }
 
     /// Begins to copy minutes of an hour from another node.
-    ///
-    /// # Errors
-    /// If the day cannot be opened or created.
     pub fn copy(&self, day: Day, headers: Vec<MinuteHeader>) -> Result<Copying, StoreError> {
         self.reopen(day)?;
         let copy = self.with_day(day, true, |store| Ok(store.copy(headers)))?;
@@ -105,9 +96,6 @@ impl History {
     }
 
     /// Completes the minutes of which all records have arrived. Returns their number.
-    ///
-    /// # Errors
-    /// If they cannot be written.
     pub fn finish_copy(&self, copying: Copying) -> Result<u64, StoreError> {
         let Copying { day, copy, .. } = copying;
         self.reopen(day)?;
@@ -119,9 +107,6 @@ impl History {
 
 impl Copying {
     /// Adds the records of the next circuit.
-    ///
-    /// # Errors
-    /// If they cannot be written.
     pub fn add(&mut self, records: CircuitRecords) -> Result<(), StoreError> {
         if circuit_name(&records.key).is_none() {
             let mut events = records

@@ -118,9 +118,6 @@ impl History {
     }
 
     /// What is stored of a circuit from the first to the last minute, and what is not yet on disk.
-    ///
-    /// # Errors
-    /// If a day cannot be read now.
     pub fn read(&self, name: &CircuitName, first: u32, last: u32) -> Result<StoredHistory, StoreError> {
         // Before the disk: what is written meanwhile is there twice, and not missing.
         let (position, unwritten) = {

@@ -57,9 +57,6 @@ impl History {
     }
 
     /// All events up to this time were added.
-    ///
-    /// # Errors
-    /// See [`History::record`].
     pub fn advance(&self, time: ClusterTime) -> Result<(), StoreError> {
         let mut recording = self.recording.lock();
         let complete = recording.recorder.advance(time);
@@ -70,9 +67,6 @@ impl History {
 
     /// Stores the current minute, if that many revisions were added since the last time. Without
     /// this, a restart loses the minute when the log no longer has its events.
-    ///
-    /// # Errors
-    /// If it cannot be written.
     pub fn checkpoint(&self, revisions: u64) -> Result<(), StoreError> {
         self.write_pending()?;
         let record = {

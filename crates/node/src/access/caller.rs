@@ -381,9 +381,6 @@ pub(crate) fn is_public() -> bool {
 }
 
 /// Checks whether the caller may use a circuit.
-///
-/// # Errors
-/// PERMISSION_DENIED.
 pub(crate) fn check_circuit(name: &CircuitName) -> Result<(), Status> {
     CALLER
         .try_with(|caller| caller.check_circuit(name))
@@ -397,9 +394,6 @@ pub(crate) fn includes(name: &CircuitName) -> bool {
 }
 
 /// Checks whether the caller may send a command, and writes into it who sends it.
-///
-/// # Errors
-/// PERMISSION_DENIED.
 pub(crate) fn authorize(command: &mut Command) -> Result<(), Status> {
     let authorize = |caller: &Caller| {
         caller.check(command)?;

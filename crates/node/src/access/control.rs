@@ -51,9 +51,6 @@ pub(crate) struct AccessControl {
 
 impl AccessControl {
     /// `owner_token`: for the owner of the data directory.
-    ///
-    /// # Errors
-    /// If the descriptors cannot be decoded.
     pub(crate) fn new(
         replica: Replica,
         config: &Config,
@@ -211,9 +208,6 @@ impl AccessControl {
     }
 
     /// Checks whether the caller of the running HTTP request may call a method.
-    ///
-    /// # Errors
-    /// PERMISSION_DENIED.
     pub(crate) fn check_method(&self, path: &str) -> Result<(), Status> {
         let checked = caller::current().map_or(Ok(()), |caller| caller.check_rule(self.rules.of(path)));
         checked.map_err(|status| self.counted(status))

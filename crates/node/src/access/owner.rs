@@ -7,9 +7,6 @@ use crate::security::token;
 use crate::security::token::OWNER_FILE;
 
 /// Writes a new token for the owner of the data directory. Nobody else can read it. Returns it.
-///
-/// # Errors
-/// If the file cannot be written.
 pub(crate) fn write_owner_token(data_dir: &Path) -> std::io::Result<String> {
     use std::io::Write as _;
     use std::os::unix::fs::OpenOptionsExt as _;

@@ -159,9 +159,6 @@ pub(super) struct Rules {
 
 impl Rules {
     /// Finds out from the descriptors which methods have streams as responses.
-    ///
-    /// # Errors
-    /// If a descriptor set cannot be decoded.
     pub(super) fn new(descriptors: &[&[u8]]) -> Result<Self, prost::DecodeError> {
         let rules = METHODS.iter().map(|(method, role, allows_scopes)| {
             let path = method

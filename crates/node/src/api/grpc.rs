@@ -73,9 +73,6 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(60);
 const RESPONSE_MARGIN: Duration = Duration::from_millis(100);
 
 /// All services of `brama.v1`, also as HTTP/JSON, reflection, and health.
-///
-/// # Errors
-/// If the compiled descriptors cannot be decoded.
 pub(crate) fn services(
     api: Api,
     health: HealthServer<HealthService>,

@@ -34,9 +34,6 @@ struct Rank {
 
 /// The files in a folder that begin like a backup or end with `.backup`, sorted by name. Drafts and
 /// subfolders are left out. Blocks.
-///
-/// # Errors
-/// If the folder cannot be listed.
 pub fn backups_in(folder: &Path) -> Result<Vec<PathBuf>, BackupError> {
     let mut paths = Vec::new();
     for entry in fs::read_dir(folder).map_err(BackupError::io("list", folder))? {

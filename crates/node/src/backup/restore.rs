@@ -58,9 +58,6 @@ impl PendingRestore {
 
     /// Completes the data directory. The new cluster has the limits of the backup, except those in
     /// `limits`. Blocks.
-    ///
-    /// # Errors
-    /// See [`restore`].
     pub fn finish(self, limits: NewLimits) -> Result<(Backup, NewCluster), BackupError> {
         let state = self.backup.state.clone().with_limits(limits);
         let plan = plan(
@@ -75,9 +72,6 @@ impl PendingRestore {
 
 /// As [`restore`], for a copy that is only looked at. It knows neither the members of the original
 /// nor the receivers of its webhooks.
-///
-/// # Errors
-/// See [`restore`].
 pub fn restore_copy(
     file: &Path,
     config: &Config,
@@ -96,9 +90,6 @@ pub fn restore_copy(
 }
 
 /// As [`restore`], with the state of a new cluster. Nodes that have found backups accept it.
-///
-/// # Errors
-/// See [`restore`].
 pub fn begin_empty(config: &Config) -> Result<NewCluster, BackupError> {
     let first = Bootstrap {
         // It stays as the lineage when the cluster gets its own id.
@@ -155,9 +146,6 @@ fn wall_clock() -> ClusterTime {
 }
 
 /// As [`restore`], from the node whose data directory is `source`. That directory does not change.
-///
-/// # Errors
-/// See [`restore`].
 pub fn recover(
     source: &Path,
     node: &StoppedNode,
@@ -224,9 +212,6 @@ pub async fn serving_majority(config: &Config, old: &[OldMember]) -> Result<Opti
 
 /// The ids and peer addresses of the members of the old cluster that may be running. It connects
 /// with the certificates in `config`.
-///
-/// # Errors
-/// If these cannot be used.
 pub async fn running_members(node: &StoppedNode, config: &Config) -> Result<Vec<(u64, String)>, BackupError> {
     let security = Security::new(config)
         .await

@@ -31,9 +31,6 @@ pub struct Log(#[allow(dead_code, reason = "dropping it writes the buffered line
 const MAX_BUFFERED_LINES: usize = 10_000;
 
 /// Sends all log lines of this process to standard error. Can be called once.
-///
-/// # Errors
-/// [`LoggingError`].
 pub fn init(config: &LogConfig) -> Result<Log, LoggingError> {
     let filter = filter(&config.level)?;
     let (writer, guard) = NonBlockingBuilder::default()

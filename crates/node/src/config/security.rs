@@ -65,9 +65,6 @@ impl SecurityConfig {
 
     /// Reads the certificates, and checks that other nodes and clients accept them. Returns
     /// warnings about those that expire soon.
-    ///
-    /// # Errors
-    /// [`TlsError`] with the file and the cause.
     pub fn check(&self, cluster: &str, node: u64) -> Result<Vec<String>, TlsError> {
         let tls = self.load(cluster, node)?;
         tls.check()?;

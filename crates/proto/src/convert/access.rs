@@ -10,9 +10,6 @@ use crate::v1;
 
 /// Converts a `CreateToken` request. `secret`: the hash of the new secret text. `now`: the cluster
 /// time.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`].
 pub fn create_token(
     message: v1::CreateTokenRequest,
     secret: [u8; 32],

@@ -17,9 +17,6 @@ pub fn condition_named(number: i32) -> Option<Condition> {
 }
 
 /// Converts a list of conditions.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`] that names `conditions`.
 pub fn conditions(numbers: &[i32]) -> Result<Vec<Condition>, Refusal> {
     let known = numbers.iter().map(|number| {
         let problem = || format!("has {number}, which is not a known condition");

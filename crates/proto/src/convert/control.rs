@@ -18,9 +18,6 @@ use super::{
 use crate::v1;
 
 /// Converts and checks a selector.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`] that names the field of the selector.
 pub fn selector(message: v1::Selector) -> Result<Selector, Refusal> {
     let pattern = |text: Option<String>| text.map(|text| Pattern::new(&text));
     let metadata = message.metadata.iter();
@@ -41,9 +38,6 @@ pub fn selector(message: v1::Selector) -> Result<Selector, Refusal> {
 }
 
 /// Converts a `SetMode` request to a command.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`].
 pub fn set_mode(message: v1::SetModeRequest) -> Result<Command, Refusal> {
     Ok(Command::SetMode(Box::new(SetMode {
         name: circuit_name(message.name.as_ref())?,
@@ -55,9 +49,6 @@ pub fn set_mode(message: v1::SetModeRequest) -> Result<Command, Refusal> {
 }
 
 /// Converts a `Bulk` request. `new_id`: the id of a command whose caller has not chosen one.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`].
 pub fn bulk(message: v1::BulkRequest, new_id: u128) -> Result<Bulk, Refusal> {
     let missing = || {
         let problem = "is missing: name the circuits to change, or send an empty selector, {}, for all";
@@ -129,9 +120,6 @@ impl From<KeptCounts> for v1::RemovedCircuits {
 }
 
 /// Converts a `PutProfile` request to a command.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`].
 pub fn put_profile(message: v1::PutProfileRequest) -> Result<Command, Refusal> {
     let profile = message
         .profile

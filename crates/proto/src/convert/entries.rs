@@ -23,9 +23,6 @@ pub fn apply_policies(message: v1::ApplyPoliciesRequest) -> Result<Command, Refu
 }
 
 /// As [`apply_policies`], for a caller that needs the content of the command.
-///
-/// # Errors
-/// See there.
 pub fn apply_command(message: v1::ApplyPoliciesRequest) -> Result<Apply, Refusal> {
     Apply::check_counts(message.circuits.len(), message.profiles.len())?;
     Entry::check_owner("owner", &message.owner)?;

@@ -20,18 +20,12 @@ pub fn within(path: &str) -> impl Fn(Refusal) -> Refusal + '_ {
 }
 
 /// Converts and checks a name.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`] that names `name`, `name.scope` or `name.identifier`.
 pub fn circuit_name(name: Option<&v1::CircuitName>) -> Result<CircuitName, Refusal> {
     let name = name.ok_or_else(|| Refusal::invalid("name", "is missing"))?;
     CircuitName::new(name.scope.as_deref(), &name.identifier).map_err(within("name"))
 }
 
 /// Converts and checks the metadata of a circuit.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`] that names `metadata`.
 pub fn metadata(message: BTreeMap<String, String>) -> Result<Metadata, Refusal> {
     let metadata: Metadata = message.into_iter().collect();
     metadata.validate()?;
@@ -58,9 +52,6 @@ pub fn caller(actor: Option<String>, origin: Option<String>) -> Caller {
 }
 
 /// Converts the id of a permit: 16 bytes, or empty.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`] that names `permit_id`.
 pub fn permit_id(message: &[u8]) -> Result<Option<PermitId>, Refusal> {
     Ok(id_of_bytes(message, "permit_id")?.map(PermitId))
 }
@@ -79,9 +70,6 @@ pub(super) fn id_of_bytes(message: &[u8], field: &str) -> Result<Option<u128>, R
 
 /// Converts a `Register` request to a command. [`declaration`](super::declaration) adds its
 /// `deployment`.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`].
 pub fn register(message: v1::RegisterRequest) -> Result<Command, Refusal> {
     let if_exists = match message.if_exists() {
         v1::IfExists::Keep => IfExists::Keep,
@@ -110,9 +98,6 @@ pub fn register(message: v1::RegisterRequest) -> Result<Command, Refusal> {
 }
 
 /// Converts a `Configure` request to a command.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`].
 pub fn configure(message: v1::ConfigureRequest) -> Result<Command, Refusal> {
     let name = message
         .name
@@ -161,9 +146,6 @@ pub fn state_named(number: i32) -> Option<StateName> {
 }
 
 /// Converts a list of states.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`] that names `states`.
 pub fn states(numbers: &[i32]) -> Result<Vec<StateName>, Refusal> {
     let states = numbers.iter().map(|number| {
         let unknown = || Refusal::invalid("states", format!("has {number}, which is not a known state"));
@@ -173,9 +155,6 @@ pub fn states(numbers: &[i32]) -> Result<Vec<StateName>, Refusal> {
 }
 
 /// Converts a request of `Unregister`.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`] that names the field.
 pub fn unregister(message: v1::UnregisterRequest) -> Result<Command, Refusal> {
     Ok(Command::Unregister {
         name: circuit_name(message.name.as_ref())?,
@@ -185,9 +164,6 @@ pub fn unregister(message: v1::UnregisterRequest) -> Result<Command, Refusal> {
 }
 
 /// Converts a request of `OpenCircuit`.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`] that names the field.
 pub fn open_circuit(message: v1::OpenCircuitRequest) -> Result<Command, Refusal> {
     Ok(Command::Open {
         expiry: expiry(message.expiry, "expiry")?,
@@ -198,9 +174,6 @@ pub fn open_circuit(message: v1::OpenCircuitRequest) -> Result<Command, Refusal>
 }
 
 /// Converts a request of `CloseCircuit`.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`] that names the field.
 pub fn close_circuit(message: v1::CloseCircuitRequest) -> Result<Command, Refusal> {
     Ok(Command::Close {
         name: circuit_name(message.name.as_ref())?,
@@ -210,9 +183,6 @@ pub fn close_circuit(message: v1::CloseCircuitRequest) -> Result<Command, Refusa
 }
 
 /// Converts a request of `ResetCircuit`.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`] that names the field.
 pub fn reset_circuit(message: v1::ResetCircuitRequest) -> Result<Command, Refusal> {
     Ok(Command::Reset {
         name: circuit_name(message.name.as_ref())?,

@@ -21,9 +21,6 @@ pub fn mode_named(number: i32) -> Option<Mode> {
 }
 
 /// Converts and checks the mode in a request. `field` is its path.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`] that names `field`.
 pub fn mode(number: i32, field: &str) -> Result<Mode, Refusal> {
     mode_named(number).ok_or_else(|| match number {
         0 => Refusal::invalid(field, "is missing"),
@@ -32,9 +29,6 @@ pub fn mode(number: i32, field: &str) -> Result<Mode, Refusal> {
 }
 
 /// Converts a list of modes.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`] that names `modes`.
 pub fn modes(numbers: &[i32]) -> Result<Vec<Mode>, Refusal> {
     let modes = numbers.iter().map(|number| {
         let unknown = || Refusal::invalid("modes", format!("has {number}, which is not a known mode"));

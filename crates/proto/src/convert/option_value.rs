@@ -88,9 +88,6 @@ conversions! {
 }
 
 /// Converts and checks an expiry. `field` is its path.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`] that names `field`.
 pub fn expiry(message: Option<v1::Expiry>, field: &'static str) -> Result<Option<Expiry>, Refusal> {
     message.map(|message| checked_expiry(message, field)).transpose()
 }

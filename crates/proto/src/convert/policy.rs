@@ -10,9 +10,6 @@ use super::option_value::{EffectiveValue, SetValue, expiry};
 use crate::v1;
 
 /// Converts and checks a policy.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`] that names `policy.<option>`.
 pub fn policy(message: Option<v1::Policy>) -> Result<Policy, Refusal> {
     let Some(message) = message else {
         return Ok(Policy::default());
@@ -29,9 +26,6 @@ pub fn policy(message: Option<v1::Policy>) -> Result<Policy, Refusal> {
 
 /// Converts an effective policy that a node sent. Options, rules and sources that only a newer node
 /// knows are left out.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`] that names `policy.expiry`.
 pub fn effective_policy(message: v1::EffectivePolicy) -> Result<EffectivePolicy, Refusal> {
     let missing = || Refusal::invalid("policy.expiry", "is missing");
     expiry(message.expiry, "policy.expiry")?.ok_or_else(missing)?;

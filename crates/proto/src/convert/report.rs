@@ -20,9 +20,6 @@ use crate::v1;
 use crate::view::calls_per_pick;
 
 /// Converts a `Report` request to a command.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`] that names `items[i].<field>`.
 pub fn report(message: v1::ReportRequest) -> Result<Command, Refusal> {
     ReportBatch::check_len(message.items.len())?;
     // Most batches have one item. `collect` would allocate space for four.
@@ -43,9 +40,6 @@ fn batch(message: Option<v1::Session>, items: Vec<ReportItem>) -> Result<Command
 }
 
 /// Converts and checks one item.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`].
 pub fn report_item(item: v1::ReportItem) -> Result<ReportItem, Refusal> {
     let mut listed = Order::default();
     let summary = match (item.summary, item.outcomes.as_slice()) {
@@ -214,9 +208,6 @@ pub fn report_metadata(message: &BTreeMap<String, String>) -> Metadata {
 }
 
 /// Converts and checks a session with its sequence number.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`] that names `session.id` or `session.sequence`.
 pub fn session(message: Option<v1::Session>) -> Result<Option<SessionStamp>, Refusal> {
     let Some(message) = message else { return Ok(None) };
     let bytes = <[u8; 16]>::try_from(&*message.id).map_err(|_| {
@@ -234,9 +225,6 @@ pub fn session(message: Option<v1::Session>) -> Result<Option<SessionStamp>, Ref
 }
 
 /// Converts a `Success` request to a command.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`].
 pub fn success(message: v1::SuccessRequest) -> Result<Command, Refusal> {
     let item = ReportItem {
         name: circuit_name(message.name.as_ref())?,
@@ -252,9 +240,6 @@ pub fn success(message: v1::SuccessRequest) -> Result<Command, Refusal> {
 }
 
 /// Converts a `Failure` request to a command.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`].
 pub fn failure(message: v1::FailureRequest) -> Result<Command, Refusal> {
     let class = message.class.map(|class| (class, 1));
     let item = ReportItem {

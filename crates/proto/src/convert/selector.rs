@@ -20,9 +20,6 @@ const REMOVABLE: &str = "removable";
 const METADATA: &str = "metadata.";
 
 /// Parses `all`, or conditions with commas between them. `\,` is a comma in a value.
-///
-/// # Errors
-/// What is wrong, and what is allowed.
 pub fn parse_selector(text: &str) -> Result<v1::Selector, String> {
     let mut selector = v1::Selector::default();
     if text.trim() == ALL {
@@ -151,9 +148,6 @@ pub fn selector_text(selector: &v1::Selector) -> String {
 }
 
 /// Parses the name of a state.
-///
-/// # Errors
-/// The allowed names.
 pub fn parse_state(text: &str) -> Result<v1::State, String> {
     match text {
         "closed" => Ok(v1::State::Closed),
@@ -174,9 +168,6 @@ pub fn state_text(state: v1::State) -> &'static str {
 }
 
 /// Parses the name of a mode.
-///
-/// # Errors
-/// The allowed names.
 pub fn parse_mode(text: &str) -> Result<v1::Mode, String> {
     match text.replace('-', "_").as_str() {
         "normal" => Ok(v1::Mode::Normal),

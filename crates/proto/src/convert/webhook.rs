@@ -7,9 +7,6 @@ use super::timestamp;
 use crate::v1;
 
 /// Converts the format in a request.
-///
-/// # Errors
-/// [`Refusal::InvalidArgument`].
 pub fn webhook_format(number: i32) -> Result<Format, Refusal> {
     match v1::WebhookFormat::try_from(number) {
         Ok(v1::WebhookFormat::Unspecified | v1::WebhookFormat::Json) => Ok(Format::Json),

@@ -66,9 +66,6 @@ fn with_subject(error: JsonError) -> JsonError {
 
 impl MessageType {
     /// Checks that an encoded request of this type takes little memory when it is decoded.
-    ///
-    /// # Errors
-    /// [`JsonError`] names the field that has too many entries, or cannot be counted.
     pub fn check_counts(&self, message: &[u8]) -> Result<(), JsonError> {
         if message.len() < MIN_COUNTED_BYTES {
             return Ok(());
@@ -78,9 +75,6 @@ impl MessageType {
     }
 
     /// As [`check_json_counts`], with the limits of this type.
-    ///
-    /// # Errors
-    /// [`JsonError`] names the field that has too many entries.
     pub fn check_json_counts(&self, json: &[u8]) -> Result<(), JsonError> {
         let max_containers = if self.has_entries {
             MAX_ENTRY_CONTAINERS
@@ -201,9 +195,6 @@ impl Field {
 
 /// Checks that a request in JSON takes little memory when it is parsed. Invalid JSON is counted up
 /// to its first mistake, at which the parser stops, too.
-///
-/// # Errors
-/// [`JsonError`] names the field that has too many entries.
 pub fn check_json_counts(json: &[u8]) -> Result<(), JsonError> {
     count_json(json, MAX_CONTAINERS)
 }

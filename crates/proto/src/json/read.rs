@@ -39,9 +39,6 @@ impl JsonError {
 
 impl MessageType {
     /// Encodes the message with this JSON. Fields that are left out have their default values.
-    ///
-    /// # Errors
-    /// [`JsonError`] names the first invalid field.
     pub fn read(&self, json: &Value) -> Result<Vec<u8>, JsonError> {
         if self.is_timestamp {
             let time = json.as_str().and_then(|text| text.parse::<Timestamp>().ok());

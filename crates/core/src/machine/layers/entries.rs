@@ -84,9 +84,6 @@ impl Machine {
     /// profiles and defaults circuits would hide afterwards.
     ///
     /// It can examine all circuits, so use a [reader](crate::format::snapshot::Frozen::reader).
-    ///
-    /// # Errors
-    /// The refusal of the command.
     pub fn try_entries(&self, apply: &Apply) -> Result<(Vec<EntryChange>, Vec<Hiding>), Refusal> {
         let changes = self.plan_entries(apply)?;
         let inherited = apply
