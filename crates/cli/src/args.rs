@@ -167,7 +167,6 @@ pub(crate) fn parse_milliseconds(text: &str) -> Result<u64, String> {
     ms.map_err(|_| format!("expected {DURATION}"))
 }
 
-/// Parses `KEY=VALUE`.
 pub(crate) fn parse_key_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((key, value)) => Ok((key.to_owned(), value.to_owned())),

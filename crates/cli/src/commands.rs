@@ -116,7 +116,6 @@ pub(crate) enum ClientCommand {
     Token(tokens::Token),
 }
 
-/// Runs a client command.
 pub(crate) fn run(command: ClientCommand) -> CommandResult {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -5,7 +5,6 @@ use std::process;
 
 use crate::unicode;
 
-/// The error of a command.
 #[derive(Debug)]
 pub(crate) struct CommandError {
     pub(crate) code: ExitCode,

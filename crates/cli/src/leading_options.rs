@@ -3,7 +3,6 @@
 
 use std::ffi::OsString;
 
-/// Options with a value.
 const WITH_VALUE: [&str; 6] = [
     "--endpoints",
     "--timeout",

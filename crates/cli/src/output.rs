@@ -136,7 +136,6 @@ impl CircuitTable {
         }
     }
 
-    /// Adds the circuits of a response.
     pub(crate) fn add(&mut self, circuits: &[v1::Circuit], header: Option<&v1::ResponseHeader>) {
         let now = format::cluster_time(header);
         if terminal_width().is_some() {

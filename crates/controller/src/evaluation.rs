@@ -41,7 +41,6 @@ pub(crate) struct Evaluation<'a> {
     next_at: Option<ClusterTime>,
 }
 
-/// The result of an evaluation.
 pub(crate) struct Outcome {
     pub(crate) actions: Vec<(Action, Reason)>,
     /// When the circuit must be evaluated again, even without a report.

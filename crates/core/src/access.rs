@@ -185,7 +185,6 @@ impl Tokens {
         self.sorted.insert(position, token);
     }
 
-    /// Removes a token, and returns it.
     pub(crate) fn remove(&mut self, name: &str) -> Option<Token> {
         let position = self
             .sorted
@@ -193,7 +192,6 @@ impl Tokens {
         Some(self.sorted.remove(position.ok()?))
     }
 
-    /// Removes tokens that have expired.
     pub(crate) fn remove_expired(&mut self, now: ClusterTime) {
         self.sorted
             .retain(|token| token.rights.expires_at.is_none_or(|end| now < end));

@@ -134,7 +134,6 @@ pub(crate) struct Probes {
     pub(crate) offline_from: Option<ClusterTime>,
 }
 
-/// A registered circuit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Circuit {
     pub(crate) name: CircuitName,
@@ -169,7 +168,6 @@ pub(crate) struct Circuit {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules<'a> {
     pub(crate) policy: &'a EffectivePolicy,
-    /// The rules of the policy.
     pub(crate) rule_set: RuleSet,
     /// Whether no layer sets `expiry`, `initial_expiry` or the strategy. The controller can then
     /// choose the open periods.

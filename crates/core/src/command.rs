@@ -224,7 +224,6 @@ impl Command {
             .unwrap_or(FeatureLevel::FIRST)
     }
 
-    /// The options that the command clears.
     fn cleared_options(&self) -> &[PolicyOption] {
         match self {
             Self::Configure(configure) => &configure.clear,

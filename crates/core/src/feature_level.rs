@@ -5,6 +5,9 @@
 //! hashes like a build of the cluster's level. So both builds can run in one cluster, and a node
 //! can return to the older build.
 //!
+//! The predicates of [`FeatureLevel`] say what changes with each level. The constant of a level
+//! lists only the changes that no predicate describes.
+//!
 //! # Adding to a stored type
 //! 1. Add a level: a constant here, as the new [`FeatureLevel::NEWEST`].
 //! 2. Give the new field `#[serde(with = "crate::feature_level::since_N")]`. Below level N it is
@@ -38,52 +41,23 @@ impl From<u32> for FeatureLevel {
 impl FeatureLevel {
     /// The level of the first release, which has no feature levels.
     pub const FIRST: Self = Self(1);
-    /// Differences to the first level:
-    ///
-    /// - The state hash contains no texts of refusals, so the texts can change.
-    /// - A change of the policy also applies to circuits that are open.
-    /// - Default values of `initial_expiry` and `max_expiry` adapt to the values that are set.
-    /// - A failed probe increases the failure count.
-    /// - The events `cluster_upgraded` and `expiry_changed`.
+    /// Adds the events `cluster_upgraded` and `expiry_changed`.
     pub const SECOND: Self = Self(2);
-    /// Differences to the second level:
-    ///
-    /// - The options of policies from `window` to `honor_retry_after`.
-    /// - Reports of slow calls, and of classes of failures.
-    /// - [`EventDetails`](crate::event::EventDetails), and the events `reporter_suspect` and
-    ///   `calls_reported`.
-    /// - `max_attempts` = 4294967295 means off.
+    /// Adds the options of policies from `window` to `honor_retry_after`, and the events
+    /// `reporter_suspect` and `calls_reported`. `max_attempts` = 4294967295 means off.
     pub const THIRD: Self = Self(3);
-    /// Differences to the third level:
-    ///
-    /// - [`Mode`](crate::status::mode::Mode)s, [`Profile`](crate::layers::profile::Profile)s, and
-    ///   [`Bulk`](crate::command::bulk::Bulk) commands, with their events.
-    /// - Policies have revisions, and a change can name the revision that it expects.
-    /// - Effective policies say where each value comes from.
-    /// - [`idempotency_key`](crate::types::idempotency_key)s.
+    /// Adds [`Mode`](crate::status::mode::Mode)s, [`Profile`](crate::layers::profile::Profile)s,
+    /// [`Bulk`](crate::command::bulk::Bulk) commands with their events, and
+    /// [`idempotency_key`](crate::types::idempotency_key)s.
     pub const FOURTH: Self = Self(4);
-    /// Differences to the fourth level:
-    ///
-    /// - [`Token`](crate::access::Token)s, and events of their changes.
-    /// - A [`Caller`](crate::command::Caller) says whether a node has verified it.
+    /// A [`Caller`](crate::command::Caller) says whether a node has verified it.
     pub const FIFTH: Self = Self(5);
-    /// The difference to the fifth level: a step of a bulk command changes fewer circuits, so that
-    /// reports beside it stay fast.
+    /// A step of a bulk command changes fewer circuits, so that reports beside it stay fast.
     pub const SIXTH: Self = Self(6);
-    /// Differences to the sixth level:
-    ///
-    /// - A timer checks the rates when the wait for reporters ends.
-    /// - A window of calls has exactly the last calls, from 2 on. Reports can state their order.
-    /// - The [results](crate::report::CallResults) of slow calls count for the failure rules.
-    /// - A longer `retry_after` extends an opening, and a changed ramp applies at once.
-    /// - Circuits remember which options `Configure` has set, and which modes a timed one replaced.
-    /// - Events have the values of changed options. Rejected and ignored calls have an event.
-    /// - [`Incident`](crate::event::incident::Incident)s and [`Webhook`](crate::webhook::Webhook)s.
+    /// Adds [`Webhook`](crate::webhook::Webhook)s. A longer `retry_after` extends an opening, and a
+    /// window of calls can have as few as 2.
     pub const SEVENTH: Self = Self(7);
-    /// Differences to the seventh level:
-    ///
-    /// - The [rules for fleets](crate::circuit::level_8), and the option `adaptive`.
-    /// - With `min_reporters`, a rate must be reached without the worst clients.
+    /// - Adds the [rules for fleets](crate::circuit::level_8), and the option `adaptive`.
     /// - If the table of sessions is full, reports of new sessions count at least once.
     /// - The state machine, not the node, counts unsampled failures in a long run.
     /// - A command changes the limits of the cluster, and tokens have limits of their own.
@@ -94,90 +68,38 @@ impl FeatureLevel {
     ///   [deployments](crate::layers::deployment), and can be kept in
     ///   [files](crate::layers::entries).
     pub const EIGHTH: Self = Self(8);
-    /// Differences to the eighth level:
-    ///
-    /// - The success of a probe counts also [after its permit has
-    ///   expired](crate::circuit::probe_rules), and a returned permit is not granted.
     /// - The [decisions](crate::controller::decision) of a controller replace the rules for fleets.
     /// - The controller also runs `adaptive`, which can limit the running calls.
-    /// - The option `window_per_client`.
-    /// - Pagers get outages, and events of suspensions have service and host.
-    /// - A circuit remembers its [releases](crate::layers::deployment::Release).
-    /// - Each change of a layer is audited, and `Configure` can clear only values set by hand.
+    /// - Adds the option `window_per_client`. Events of suspensions have service and host.
+    /// - `Configure` can clear only values set by hand.
     pub const NINTH: Self = Self(9);
-    /// Differences to the ninth level:
-    ///
-    /// - One log entry examines the outages of a limited number of circuits.
-    /// - A [release that has lost](crate::layers::deployment::Release::has_lost) waits before it
-    ///   applies again.
-    /// - The classes `4xx` and `5xx` are [ranges of statuses](crate::policy::class_entry).
-    /// - The incident of an adaptive circuit's outage outlasts silence, and ends with a success.
-    /// - Single clients can be exempt from the share of a stop.
+    /// The classes `4xx` and `5xx` become [ranges of statuses](crate::policy::class_entry).
     pub const TENTH: Self = Self(10);
-    /// Differences to the tenth level:
-    ///
-    /// - Reports have the [meanings](crate::report::meaning) of their failures. Statuses and
-    ///   incidents have the code.
+    /// - Statuses and incidents have the code of a failure's [meaning](crate::report::meaning).
     /// - With `adaptive`, client errors do not count for the built-in `max_attempts`. Such an
     ///   answer is a successful probe, and ends an outage.
-    /// - A shedding has the rate of one client, and the controller's wait for the next limit.
-    /// - Unused circuits are removed whatever their last calls were, and sooner from a full table.
-    /// - A [successful offline probe](crate::report::OfflineCalls) counts.
-    /// - Each change of the replicated condition has an event, and a timer ends a ramp.
-    /// - A lasting suspension is an incident, and incidents have the effect of their limits.
+    /// - A full table removes unused circuits sooner, and a timer ends a ramp.
     /// - Bulk commands can select by condition and by idle time.
     pub const ELEVENTH: Self = Self(11);
-    /// Differences to the eleventh level:
-    ///
-    /// - Reports have the [times of their failures](crate::report::FailureTimes).
-    /// - A shedding can have the cause throttling, and the time to retry that the dependency
-    ///   states.
-    /// - With `adaptive`, throttled calls open a circuit only for their stated time.
-    /// - What an operator has set outlasts the removal of an idle circuit.
-    /// - The stalls of the cluster are stored, and do not count as idle time.
-    /// - Client errors are counted, and can be an incident. So can the suspensions of one service.
-    /// - An incident says that it has ended by silence or by a removal.
+    /// - With `adaptive`, throttled calls open a circuit only for their `Retry-After`.
+    /// - The stalls of the cluster do not count as idle time.
+    /// - The suspensions of one service can be an incident.
     /// - All successes of an offline recovery count as probes.
     pub const TWELFTH: Self = Self(12);
-    /// Differences to the twelfth level:
-    ///
-    /// - The controller stores its [memory](crate::controller::memory), and sessions have the
-    ///   instance of their client.
-    /// - The incident of a rate limit can end by silence.
-    /// - `Configure` and bulk commands change kept settings, with the event `settings_changed`. A
-    ///   full table of them takes room from its largest scope.
-    /// - The idle time of a selector leaves out the stalls of the cluster.
-    /// - The cleanup keeps a closed circuit with an incident as long as an open one.
+    /// Adds the event `settings_changed`, and sessions have the instance of their client.
     pub const THIRTEENTH: Self = Self(13);
-    /// Differences to the thirteenth level:
-    ///
-    /// - The [rules of classes](crate::policy::ClassRules) merge, within a layer and across layers.
-    ///   Rules that were stored earlier keep replacing those of lower layers.
-    /// - A cluster that begins at this level has a [lineage](crate::Machine::lineage).
-    /// - A bulk command removes a closed circuit with an incident only by force.
-    /// - A process can declare its policy [by default](crate::layers::deployment::Claim). What an
-    ///   operator has registered then stays, as set by hand.
-    /// - A circuit counts the successes that were responses with a 4xx, and they are no regular
-    ///   successes.
-    /// - A bulk command for some identifiers skips the others of each scope, so it has fewer steps.
-    /// - The cluster knows which service has registered a circuit. A full table gives up the
-    ///   circuits that the leader has [chosen](crate::command::eviction::EvictionCandidates).
-    /// - An incident that began with a limit names an outage once its shedding does.
-    /// - The first failure of a closed circuit drops a reason from before the closing.
-    /// - A limit can be [divided](crate::status::division), and the option `background_services`.
-    /// - A webhook keeps the end of an incident whose start was in an unconfirmed message.
+    /// - [Rules of classes](crate::policy::ClassRules) that were stored earlier keep replacing
+    ///   those of lower layers.
+    /// - When a process declares its policy [by default](crate::layers::deployment::Claim), what an
+    ///   operator has registered stays, as set by hand.
+    /// - Successes that were responses with a 4xx do not count as regular successes.
+    /// - Adds the option `background_services`.
     pub const FOURTEENTH: Self = Self(14);
-    /// Differences to the fourteenth level:
-    ///
-    /// - With every policy, a failure whose facts show a client error counts for no rule.
-    /// - Clients report their [unanswered calls](crate::report::Unanswered). The status has the
-    ///   fleet's, and they can be an incident.
-    /// - A circuit without a declared policy takes the first one that a service declares.
-    /// - A full table can give up an eviction candidate that is failing, which ends its incident.
+    /// - [Unanswered calls](crate::report::Unanswered) can be an incident.
+    /// - Evicting a failing circuit ends its incident.
     /// - A change of a policy can have a reason.
-    /// - The type of each event says what happened, and `configured` selects no other types.
+    /// - The filter `configured` selects no other types of events.
     /// - The first item of a [stream](crate::report::Streams) is a success for the rules.
-    /// - The status and the views name a service whose clients all fail.
     pub const FIFTEENTH: Self = Self(15);
     /// The newest level that this program supports.
     pub const NEWEST: Self = Self::FIFTEENTH;

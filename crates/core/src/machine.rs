@@ -1,9 +1,7 @@
 //! The state machine: the replicated state, and how commands change it.
 //!
-//! Every node applies the same log entries in the same order. All nodes must get the same state,
-//! the same events with the same revisions, and the same hash. So nothing here depends on anything
-//! but the state and the entry: no clock (an entry contains its time), no randomness (ids come with
-//! the command), and no iteration in an order that can differ (maps are ordered).
+//! Nothing here depends on anything but the state and the entry, as the [crate](crate) requires:
+//! an entry contains its time, ids come with the command, and all maps are ordered.
 //!
 //! # Path of a command
 //!

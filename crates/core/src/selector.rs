@@ -119,7 +119,6 @@ impl Pattern {
         }
     }
 
-    /// The number of wildcards.
     pub(crate) fn wildcards(&self) -> usize {
         self.parts.len().saturating_sub(1)
     }

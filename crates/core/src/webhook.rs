@@ -2,10 +2,8 @@
 //! the loss of a node.
 //!
 //! A *webhook* tells a *receiver*, such as Slack or PagerDuty, about circuits by HTTP requests.
-//! Only the *leader* sends these requests, which is the node that the cluster has elected to write
-//! its replicated log. A [`Change`] is one piece of news: an operator has set a mode, or an
-//! *incident* has begun or ended. An incident is the time in which a circuit is open or otherwise
-//! impaired.
+//! Only the leader sends these requests. A [`Change`] is one piece of news: an operator has set a
+//! mode, or an [incident](crate::event::incident) has begun or ended.
 //!
 //! A change is delivered in three steps:
 //!
@@ -29,9 +27,6 @@
 //!   outage. It reads the circuits, and adds these changes to the backlog.
 //! - A *sweep* repairs PagerDuty's alerts after ends of incidents were lost. The leader goes
 //!   through the circuits, and resolves the alert of each one that has no incident.
-//! - The *feature level* is the version of the rules and of the storage format that all nodes of
-//!   the cluster have agreed to use. Webhooks exist from level 7 on. A field with `since_8` or
-//!   `since_9` is stored only from that [level](crate::feature_level) on.
 
 mod backlog;
 mod change;

@@ -55,7 +55,6 @@ impl fmt::Debug for Filter {
     }
 }
 
-/// The variable `event`.
 struct EventVariable<'a>(fields::Value<'a>);
 
 impl VariableResolver for EventVariable<'_> {

@@ -325,7 +325,6 @@ fn check_compared(args: &[IdedExpr]) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks `event.<outer>.<name>`.
 fn check_inner_field(outer: &str, name: &str) -> Result<(), String> {
     match fields::names_within(outer) {
         Some(names) if !names.contains(&name) => {

@@ -18,7 +18,6 @@ const NEW_FILE: &str = "day.json.new";
 /// The version of the file and of the database.
 pub(crate) const FORMAT: u8 = 1;
 
-/// The minutes of a day.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DayIndex {
     /// For each hour, a bit for each minute that is stored. A minute without events never is.

@@ -121,12 +121,10 @@ impl DayStore {
         DayIndex::of(self.headers.read().values())
     }
 
-    /// The last complete minute.
     pub(crate) fn last(&self) -> Option<MinuteHeader> {
         self.headers.read().values().next_back().copied()
     }
 
-    /// The headers of an hour.
     pub(crate) fn headers(&self, hour: u8) -> Vec<MinuteHeader> {
         let first = self.day.hour(hour);
         let headers = self.headers.read();
@@ -600,7 +598,6 @@ pub(crate) struct MinuteCopy {
 }
 
 impl MinuteCopy {
-    /// Adds the records of the next circuit.
     pub(crate) fn add(&mut self, mut records: CircuitRecords) -> Result<(), StoreError> {
         records
             .cells

@@ -1,17 +1,5 @@
 //! The whole history of a node, which has one database for each day.
 //!
-//! | file | purpose |
-//! | --- | --- |
-//! | [`recording`] | writes minutes, and ends days |
-//! | [`days`] | opens the databases of days |
-//! | [`rescue`] | replaces damaged days |
-//! | [`auditing`] | records and finds the changes that people made |
-//! | [`maintenance`] | keeps the limits, and finds damage |
-//! | [`exchange`] | copies minutes from and to other nodes |
-//! | [`backup`] | exports and imports all of it |
-//! | [`reading`] | answers questions about a circuit |
-//! | [`answers`] | the last answers |
-//!
 //! If the database of a day is damaged, the day is set aside and begins anew with its intact
 //! minutes; the others are copied from other nodes. Nothing here stops the node.
 

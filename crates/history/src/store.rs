@@ -15,7 +15,6 @@ pub(crate) trait Store: Send + Sync {
     /// Opens the database of a day. Creates it if it does not exist.
     fn open(&self, day: Day) -> Result<Arc<dyn Database>, StoreError>;
 
-    /// The days that have a database.
     fn days(&self) -> Result<Vec<Day>, StoreError>;
 
     /// Removes a day with all its files. It must be closed, or its space is freed later.

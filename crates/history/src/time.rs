@@ -26,7 +26,6 @@ pub fn start_of(minute: u32) -> ClusterTime {
     ClusterTime::from_micros(u64::from(minute) * MINUTE_MICROS)
 }
 
-/// The time of an event.
 pub(crate) fn time_of(event: &v1::Event) -> ClusterTime {
     event.time.as_ref().map(convert::cluster_time).unwrap_or_default()
 }

@@ -6,7 +6,6 @@ use syn::parse::{Parse, ParseStream};
 use syn::punctuated::Punctuated;
 use syn::{AttrStyle, Error, Expr, FnArg, Ident, ItemFn, Pat, Path, ReturnType, Token};
 
-/// The arguments of the attribute.
 struct Arguments {
     identifier: Expr,
     scope: Option<Expr>,

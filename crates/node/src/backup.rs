@@ -1,12 +1,4 @@
 //! Backups, and new clusters from a backup or from the last node of a cluster.
-//!
-//! | file | purpose |
-//! | --- | --- |
-//! | [`format`](mod@format) | the bytes of a backup |
-//! | [`source`] | makes a backup of a running node |
-//! | [`draft`] | replaces a file only with a complete backup of the same cluster |
-//! | [`folder`] | lists a folder of backups, and chooses one |
-//! | [`restore`](mod@restore) | prepares the data directory of a new cluster |
 
 pub(crate) mod draft;
 mod error;

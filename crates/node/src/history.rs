@@ -1,13 +1,5 @@
 //! Records the history of this node, and answers questions about it.
 //!
-//! | file | purpose |
-//! | --- | --- |
-//! | [`recorder`] | a thread that reads the event log, behind the subscribers |
-//! | [`copier`] | copies from other nodes what this one lacks |
-//! | [`peers`] | lets other nodes copy |
-//! | [`reader`] | reads a circuit or the audit, here or on another node |
-//! | [`question`] | what a reader asks |
-//!
 //! A node works without its history. So nothing here fails the node, and when the disk is almost
 //! full, history ends first.
 

@@ -63,7 +63,6 @@ use crate::security::Security;
 use crate::tasks::backups::Schedule;
 use crate::tasks::controller::Control;
 
-/// The format of a scrape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
     /// The text format of Prometheus, version 0.0.4, which every scraper reads.
@@ -91,7 +90,6 @@ impl Format {
     }
 }
 
-/// All metrics of a node.
 pub(crate) struct Metrics {
     registry: Registry,
     monitor: Monitor,

@@ -1,14 +1,4 @@
 //! What this node remembers for operators. Nothing here is replicated, and all of it is bounded.
-//!
-//! | file | purpose |
-//! | --- | --- |
-//! | [`traffic`] | the calls of circuits in the last minutes, from their replicated totals |
-//! | [`conditions`] | how each circuit is doing, by its state and those calls |
-//! | [`incident_log`] | the lines of the leader about incidents |
-//! | [`clients`] | who sends reports to this node, and for which circuits |
-//! | [`merge`] | makes one answer of what several nodes know of clients |
-//! | [`presence`] | which clients are connected |
-//! | [`failing`] | which replicas fail now |
 
 mod clients;
 mod conditions;

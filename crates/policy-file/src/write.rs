@@ -143,7 +143,6 @@ impl<'a> File<'a> {
     }
 }
 
-/// The value of an option in TOML.
 pub(crate) fn value(kind: Kind, value: Value<'_>) -> String {
     let text = option_text(kind, value, duration);
     match value {

@@ -13,7 +13,6 @@ use crate::exit::CommandError;
 /// A number with fewer digits is more likely a duration without its unit than a time in 1970.
 const EPOCH_DIGITS: std::ops::RangeInclusive<usize> = 9..=10;
 
-/// The period of a command.
 #[derive(Args, Debug)]
 pub(crate) struct PeriodArgs {
     /// Where to begin, e.g. 7d, "2 hours ago", yesterday, "2026-12-17 14:00" (UTC),
@@ -25,7 +24,6 @@ pub(crate) struct PeriodArgs {
     until: Option<Past>,
 }
 
-/// A point in the past.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Past {
     Ago(Duration),

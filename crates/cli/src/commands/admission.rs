@@ -14,7 +14,6 @@ use crate::output::json::print_json;
 use crate::output::{format, outln};
 use crate::unicode;
 
-/// `brama available ..`
 #[derive(Args, Debug)]
 pub(crate) struct Available {
     #[command(flatten)]
@@ -26,7 +25,6 @@ pub(crate) struct Available {
     connection: Connection,
 }
 
-/// `brama acquire ..`
 #[derive(Args, Debug)]
 pub(crate) struct Acquire {
     #[command(flatten)]

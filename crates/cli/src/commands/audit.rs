@@ -15,7 +15,6 @@ use crate::output::{event_line, print_lines};
 const PAGE_EVENTS: u32 = 10_000;
 const MAX_SINCE_MS: u64 = 366 * 24 * 3600 * 1000;
 
-/// `brama audit ..`
 #[derive(Args, Debug)]
 pub(crate) struct Audit {
     #[command(flatten)]

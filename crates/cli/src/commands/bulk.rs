@@ -29,7 +29,6 @@ pub(crate) struct TargetArgs {
     scope: Option<String>,
 }
 
-/// See [`TargetArgs`].
 pub(crate) enum Target {
     Circuit(v1::CircuitName),
     Selected(Selection),

@@ -20,7 +20,6 @@ const PUBLIC: u32 = 0o644;
 const MAX_DAYS_OF_APPLE: u32 = 825;
 const DEFAULT_CLUSTER: &str = "brama";
 
-/// `brama cert ..`
 #[derive(Subcommand, Debug)]
 pub(crate) enum CertCommand {
     /// Create a CA, whose key signs the certificates of a cluster: ca.crt and ca.key

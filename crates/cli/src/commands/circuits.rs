@@ -23,7 +23,6 @@ use crate::output::{
 };
 use crate::unicode;
 
-/// `brama register ..`
 #[derive(Args, Debug)]
 pub(crate) struct Register {
     #[command(flatten)]
@@ -54,7 +53,6 @@ enum IfExists {
     Update,
 }
 
-/// `brama unregister ..`
 #[derive(Args, Debug)]
 pub(crate) struct Unregister {
     #[command(flatten)]
@@ -73,7 +71,6 @@ pub(crate) struct Unregister {
     connection: Connection,
 }
 
-/// `brama configure ..`
 #[derive(Args, Debug)]
 #[command(group(ArgGroup::new("target").args(["identifier", "select"])))]
 pub(crate) struct Configure {
@@ -112,7 +109,6 @@ pub(crate) struct Configure {
     connection: Connection,
 }
 
-/// `brama policy ..`
 #[derive(Args, Debug)]
 pub(crate) struct ShowPolicy {
     #[command(flatten)]
@@ -124,7 +120,6 @@ pub(crate) struct ShowPolicy {
     connection: Connection,
 }
 
-/// `brama open ..`
 #[derive(Args, Debug)]
 pub(crate) struct Open {
     #[command(flatten)]
@@ -143,7 +138,6 @@ pub(crate) struct Open {
     connection: Connection,
 }
 
-/// `brama close ..` and `brama reset ..`
 #[derive(Args, Debug)]
 pub(crate) struct Close {
     #[command(flatten)]

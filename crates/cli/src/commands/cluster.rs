@@ -14,7 +14,6 @@ use crate::output::json::print_json;
 use crate::output::{format, outln, print_lines};
 use crate::unicode;
 
-/// `brama cluster ..`
 #[derive(Subcommand, Debug)]
 pub(crate) enum Cluster {
     /// Show the state of the nodes at all endpoints, and the members of the cluster

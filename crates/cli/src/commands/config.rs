@@ -56,7 +56,6 @@ pub(crate) struct ConfigArgs {
     set: Vec<String>,
 }
 
-/// `brama config ..`
 #[derive(Subcommand, Debug)]
 pub(crate) enum ConfigCommand {
     /// Check the configuration of a node: prints ok, or the first error (exit code 2)
@@ -112,7 +111,6 @@ impl ConfigArgs {
     }
 }
 
-/// `brama config ..`
 pub(crate) fn run(command: ConfigCommand) -> CommandResult {
     match command {
         ConfigCommand::Check(from) => {

@@ -33,7 +33,6 @@ const MAX_TRIES: usize = 100;
 /// A cluster is normally ready after one or two seconds.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// `brama dev ..`
 #[derive(Args, Debug)]
 pub(crate) struct DevArgs {
     /// Client port of the first node. The other nodes use the next two ports, and the peer ports

@@ -32,7 +32,6 @@ const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 /// Attempts to read all circuits, if the connection is lost each time.
 const MAX_SNAPSHOT_ATTEMPTS: u32 = 3;
 
-/// `brama events ..`
 #[derive(Args, Debug)]
 pub(crate) struct Events {
     /// Where to start: now, oldest, or after a cursor that --json or --cursors printed
@@ -70,7 +69,6 @@ pub(crate) struct Events {
     connection: Connection,
 }
 
-/// `brama watch ..`
 #[derive(Args, Debug)]
 pub(crate) struct Watch {
     /// Only these circuits; they need not exist yet

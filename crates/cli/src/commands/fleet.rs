@@ -15,7 +15,6 @@ use crate::output::{event_line, format, outln, print_table};
 const MAX_CLIENTS: u32 = 10_000;
 const MAX_FAILING: u32 = 1000;
 
-/// `brama clients ..`
 #[derive(Args, Debug)]
 pub(crate) struct Clients {
     /// Only the replicas of this service, and the circuits that it depends on

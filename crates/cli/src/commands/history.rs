@@ -25,7 +25,6 @@ const MAX_NAMED_HOSTS: usize = 10;
 
 const MAX_EVENTS: u32 = 10_000;
 
-/// `brama history ..`
 #[derive(Args, Debug)]
 pub(crate) struct History {
     #[command(flatten)]
@@ -39,7 +38,6 @@ pub(crate) struct History {
     connection: Connection,
 }
 
-/// `brama try-policy ..`
 #[derive(Args, Debug)]
 pub(crate) struct TryPolicy {
     #[command(flatten)]

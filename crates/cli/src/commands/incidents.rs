@@ -16,7 +16,6 @@ use crate::output::{format, outln, print_table, warn_if_outdated};
 const PAGE_INCIDENTS: u32 = 10_000;
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// `brama incidents ..`
 #[derive(Args, Debug)]
 pub(crate) struct Incidents {
     /// Only incidents of this circuit

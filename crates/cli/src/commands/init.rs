@@ -27,7 +27,6 @@ const PROMETHEUS: &str = include_str!("../../templates/prometheus.yml");
 const PROMETHEUS_TARGETS: &str = r#"["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"]"#;
 const ALERTS: &str = include_str!("../../templates/alerts.yml");
 
-/// `brama init ..`
 #[derive(Args, Debug)]
 pub(crate) struct InitArgs {
     /// Directory for the files; it must be empty or not exist

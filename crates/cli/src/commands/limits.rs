@@ -10,7 +10,6 @@ use crate::exit::CommandResult;
 use crate::output::json::print_json;
 use crate::output::{outln, print_field};
 
-/// `brama cluster limits ..`
 #[derive(Args, Debug)]
 pub(crate) struct Limits {
     /// New limit of registered circuits

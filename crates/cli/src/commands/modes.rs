@@ -13,7 +13,6 @@ use crate::lookup::names;
 use crate::output::json::print_json;
 use crate::output::{format, print_circuit};
 
-/// `brama mode ..`
 #[derive(Args, Debug)]
 #[command(
     override_usage = "brama mode [OPTIONS] <NAME> <MODE>\n       brama mode [OPTIONS] --select <CONDITIONS> <MODE>"

@@ -22,7 +22,6 @@ use crate::output::format::count;
 use crate::output::json::print_json;
 use crate::output::{outln, policy_notes};
 
-/// `brama export ..`
 #[derive(Args, Debug)]
 pub(crate) struct Export {
     /// Only the entries that files of this owner have applied
@@ -55,7 +54,6 @@ struct FileArgs {
     adopt: bool,
 }
 
-/// `brama diff ..`
 #[derive(Args, Debug)]
 pub(crate) struct Diff {
     #[command(flatten)]
@@ -67,7 +65,6 @@ pub(crate) struct Diff {
     connection: Connection,
 }
 
-/// `brama apply ..`
 #[derive(Args, Debug)]
 pub(crate) struct Apply {
     #[command(flatten)]

@@ -24,7 +24,6 @@ const MAX_ATTEMPTS: u32 = 5;
 const BASE: &str = "base";
 const BINDINGS: &str = "bindings";
 
-/// `brama profile ..`
 #[derive(Subcommand, Debug)]
 pub(crate) enum Profile {
     /// Create a profile, or change an existing one; what is not given stays
@@ -173,7 +172,6 @@ async fn set(args: SetProfile) -> CommandResult {
     print_profile(&profile, format::cluster_time(response.header.as_ref()))
 }
 
-/// What `set` changes.
 struct ProfileChange<'a> {
     args: &'a SetProfile,
     policy: Policy,
@@ -280,7 +278,6 @@ async fn load(
     connection.call(v1::ListProfilesRequest { consistency }).await
 }
 
-/// Reads a profile to change it.
 async fn find(connection: &Connection, name: &str) -> Result<Option<v1::Profile>, CommandError> {
     let response = load(connection, None).await?;
     Ok(response.profiles.into_iter().find(|profile| profile.name == name))

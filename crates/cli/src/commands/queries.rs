@@ -32,7 +32,6 @@ const ADDITION_TIMEOUT: Duration = Duration::from_secs(2);
 /// How far back `status` looks for the start of failures, in milliseconds.
 const DAY_MS: u64 = 24 * 3600 * 1000;
 
-/// `brama status ..`
 #[derive(Args, Debug)]
 pub(crate) struct Status {
     #[command(flatten)]
@@ -44,7 +43,6 @@ pub(crate) struct Status {
     connection: Connection,
 }
 
-/// `brama list ..`
 #[derive(Args, Debug)]
 pub(crate) struct List {
     /// Only circuits with this scope

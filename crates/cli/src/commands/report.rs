@@ -46,7 +46,6 @@ pub(crate) struct FailureOptions {
     retry_after: Option<u64>,
 }
 
-/// `brama report ..`
 #[derive(Args, Debug)]
 pub(crate) struct Report {
     #[command(flatten)]
@@ -78,7 +77,6 @@ pub(crate) struct Report {
     connection: Connection,
 }
 
-/// `brama success ..`
 #[derive(Args, Debug)]
 pub(crate) struct Success {
     #[command(flatten)]
@@ -92,7 +90,6 @@ pub(crate) struct Success {
     connection: Connection,
 }
 
-/// `brama failure ..`
 #[derive(Args, Debug)]
 pub(crate) struct Failure {
     #[command(flatten)]

@@ -9,7 +9,6 @@ use clap_complete::Shell;
 
 use crate::exit::{CommandError, CommandResult};
 
-/// `brama completions ..`
 #[derive(Args, Debug)]
 pub(crate) struct Completions {
     /// The shell that reads the script
@@ -17,7 +16,6 @@ pub(crate) struct Completions {
     shell: Shell,
 }
 
-/// `brama man ..`
 #[derive(Args, Debug)]
 pub(crate) struct Man {
     /// Directory for the pages brama.1, brama-serve.1 and so on; created if absent

@@ -20,7 +20,6 @@ use crate::output::json::print_json;
 use crate::output::{format, outln, print_lines};
 use crate::unicode;
 
-/// `brama token ..`
 #[derive(Subcommand, Debug)]
 pub(crate) enum Token {
     /// Create a token, and print its secret text, which is stored nowhere

@@ -16,7 +16,6 @@ use crate::output::{format, print_table};
 
 const ROUTING_KEY_CHARACTERS: usize = 32;
 
-/// `brama webhook ..`
 #[derive(Subcommand, Debug)]
 pub(crate) enum Webhook {
     /// Add a webhook, and print the secret that verifies its messages

@@ -26,7 +26,6 @@ impl Feature {
     }
 }
 
-/// The features that a request uses.
 pub(super) fn of(request: &dyn Any) -> Vec<Feature> {
     let policies = policy_of(request).into_iter().chain(policies_of_files(request));
     // The node explains an invalid policy.

@@ -97,7 +97,6 @@ impl SecurityArgs {
         }
     }
 
-    /// Connects to a node.
     pub(super) async fn connect(
         &self,
         endpoint: &Endpoint,

@@ -35,12 +35,10 @@ named! {
 
 named! { ApplyPoliciesResponse ExportPoliciesResponse KeptSettings }
 
-/// Prints a message as one line of JSON.
 pub(crate) fn print_json<M: Named>(message: &M) -> CommandResult {
     print_json_lines([message])
 }
 
-/// Prints messages, each as one line of JSON.
 pub(crate) fn print_json_lines<'a, M: Named + 'a>(
     messages: impl IntoIterator<Item = &'a M>,
 ) -> CommandResult {

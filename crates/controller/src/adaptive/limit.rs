@@ -96,7 +96,6 @@ pub(super) enum Formula {
     Ramp,
 }
 
-/// The result of one step of a formula.
 pub(super) struct Step {
     /// The next rate, in calls a second.
     pub(super) rate: f64,

@@ -47,7 +47,6 @@ pub(super) struct RateLimit {
 }
 
 impl RateLimit {
-    /// Counts the calls of a report.
     pub(super) fn count(&mut self, calls: &ReportedCalls, details: &AdaptiveCalls, at: ClusterTime) {
         if calls.summary.failures > calls.wrong.failures {
             let ms = details

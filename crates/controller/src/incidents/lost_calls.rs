@@ -25,7 +25,6 @@ use crate::table::Table;
 /// The most services that one circuit measures. It bounds the memory.
 const MAX_SERVICES: usize = 32;
 
-/// The lost calls of one circuit.
 #[derive(Debug, Default)]
 pub(crate) struct LostCalls {
     /// The groups with a hit client.

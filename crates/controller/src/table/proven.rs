@@ -12,7 +12,6 @@ const HASHES: usize = 8;
 /// The factor by which a new filter is larger than the full one before it. So a table has few
 /// filters, and a small fleet takes little memory.
 const FILTER_GROWTH: usize = 4;
-/// The bits in one word of a filter.
 const WORD_BITS: usize = u64::BITS as usize;
 
 /// The proven clients that have lost their rows, in two generations of Bloom filters. Without them,

@@ -25,7 +25,6 @@ pub(crate) struct WindowClock {
     /// The distance that the window has moved, in its lengths.
     windows: f64,
     moved_at: ClusterTime,
-    /// The number of present clients.
     pub(crate) clients: usize,
     /// The number of rows when `clients` was counted.
     counted_rows: usize,

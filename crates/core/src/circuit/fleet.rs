@@ -23,11 +23,9 @@
 //!   the random `u128` under which it reports.
 //! - An adaptive circuit *sheds* calls while it stays closed and admits only a part of them. In a
 //!   *stop*, it admits nearly none.
-//! - The *feature level* is the version of the rules and of the storage format that all nodes of
-//!   the cluster have agreed to use. The controller exists from level 9 on. At level 8, the state
-//!   machine judges the clients itself, with the rules in [`level_8`].
-//! - The *state hash* is a hash of the replicated state. Nodes compare it to notice that their
-//!   states differ.
+//! - The controller exists from [feature level](crate::feature_level) 9 on. At level 8, the state
+//!   machine judges the clients itself, with the rules in [`level_8`] and the methods that end in
+//!   `_8`.
 
 mod controlled;
 mod decisions;

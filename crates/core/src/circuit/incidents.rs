@@ -80,12 +80,10 @@ impl Circuit {
         });
     }
 
-    /// See [`OngoingIncident::webhooks`].
     pub(crate) fn incident_webhooks(&self) -> Vec<u64> {
         (self.ongoing_incident()).map_or_else(Vec::new, |ongoing| ongoing.webhooks.clone())
     }
 
-    /// Sets [`OngoingIncident::webhooks`].
     pub(crate) fn set_incident_webhooks(&mut self, webhooks: Vec<u64>) {
         self.change_controls(|controls| {
             if let Some(ongoing) = &mut controls.incident {
@@ -229,7 +227,6 @@ impl Circuit {
         incident
     }
 
-    /// Ends the incident that lasts, and returns it.
     pub(crate) fn end_incident(&mut self, at: ClusterTime, ended_as: Option<Ending>) -> Option<Incident> {
         let incident = self.incident()?;
         self.change_controls(|controls| controls.incident = None);

@@ -51,7 +51,6 @@ pub(crate) struct RuleEffect {
     pub(crate) shedding: Option<SheddingChange>,
 }
 
-/// A rule that is met.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct MetRule {
     pub(crate) rule: DecidingRule,

@@ -233,7 +233,6 @@ impl Circuit {
         self.change_controls(|controls| controls.policy_revision = revision);
     }
 
-    /// See [`Controls::configured`].
     pub(crate) fn configured(&self) -> Option<OptionSet> {
         self.controls.as_ref()?.configured
     }

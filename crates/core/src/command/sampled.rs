@@ -3,16 +3,12 @@
 //! A large fleet cannot report each call at once. If it reported only its failures at once, stray
 //! ones would look consecutive. So each client *samples* a random share of its calls, both
 //! successes and failures, and reports these at once.
-//!
-//! Sampling must not multiply a high `max_attempts`. If one failure in 50 is sampled, a limit of
-//! 100 would need 5,000 failed calls. So once a *run* of failures in a row has reached
-//! [`CERTAIN_RUN`], the failures that were not sampled count too.
 
 use crate::command::ReportItem;
 use crate::report::Summary;
 
-/// From this length on, a run is no accident, and failures that were not sampled count too.
-/// Otherwise sampling would multiply a high `max_attempts`.
+/// From this length on, a run of failures is no accident, and those that were not sampled count
+/// too. Otherwise, with one failure in 50 sampled, a `max_attempts` of 100 would need 5,000.
 const CERTAIN_RUN: u32 = 20;
 
 impl ReportItem {

@@ -210,7 +210,6 @@ impl EventLog {
         }
     }
 
-    /// All events in the log.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Event> {
         self.iter_after(self.oldest().saturating_sub(1))
     }

@@ -32,9 +32,6 @@
 //!   processes by the hashes of these names.
 //! - A *confirmation* is the declaration of a newer process that has the same policy as the
 //!   declarer.
-//! - The *leader* is the node that the cluster has elected to write its replicated log.
-//! - The *feature level* is the version of the rules and of the storage format that all nodes of
-//!   the cluster have agreed to use.
 
 use std::sync::Arc;
 

@@ -112,7 +112,6 @@ impl Settings {
         *self == Self::default()
     }
 
-    /// The fields that are set.
     pub(crate) fn fields(&self) -> OptionSet {
         self.differing(&Self::default())
     }

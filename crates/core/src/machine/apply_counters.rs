@@ -77,7 +77,6 @@ commands! {
     SetEvictionCandidates = "offer",
 }
 
-/// Results of report items.
 const ITEM_RESULTS: [&str; 3] = ["counted", "late", "not_found"];
 
 /// Events that are state transitions. Each raises the circuit's generation, except when a mode was

@@ -124,7 +124,6 @@ impl Machine {
         });
     }
 
-    /// The details of the event of a changed policy.
     pub(super) fn details_of_change(&self, caller: &Caller, change: PolicyChange) -> EventDetails {
         let has_values =
             self.state.feature_level.records_policy_changes() && change != PolicyChange::default();
@@ -228,7 +227,6 @@ impl Machine {
         }
     }
 
-    /// The policy overrides of a circuit.
     pub(super) fn overrides(&self, id: CircuitId) -> Policy {
         let circuit = self.circuits.get(id);
         let overrides = circuit.and_then(|circuit| circuit.overrides());

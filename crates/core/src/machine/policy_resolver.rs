@@ -36,7 +36,6 @@ type Cached = Box<(Arc<PolicySource>, ResolvedPolicy)>;
 pub(super) struct ResolvedPolicy {
     pub(super) policy: EffectivePolicy,
     rule_set: RuleSet,
-    /// See [`Rules::has_built_in_expiry`].
     pub(super) has_built_in_expiry: bool,
     /// Whether a layer sets `max_attempts` to a number.
     pub(super) sets_max_attempts: bool,

@@ -198,7 +198,6 @@ impl CircuitTable {
         self.idle = None;
     }
 
-    /// The id of a registered name.
     pub(crate) fn id(&self, name: &CircuitName) -> Option<CircuitId> {
         match &self.index {
             Some(index) => index.get(name, &self.circuits.by_id),

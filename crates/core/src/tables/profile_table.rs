@@ -44,7 +44,6 @@ impl Profiles {
         self.sorted.iter()
     }
 
-    /// The number of bindings of all profiles.
     pub(crate) fn bindings(&self) -> usize {
         let each = self.sorted.iter().map(|profile| profile.profile.bindings.len());
         each.sum()
@@ -90,7 +89,6 @@ impl Profiles {
         })
     }
 
-    /// The profile of a circuit.
     pub(crate) fn of(&self, circuit: &Circuit) -> Option<usize> {
         if PolicySource::version(circuit.policy_source.as_deref()) == self.version {
             return circuit.policy_source.as_ref()?.profile;

@@ -20,7 +20,6 @@ use crate::limits::SESSION_IDLE_MS;
 use crate::types::caller::ClientName;
 use crate::types::time::ClusterTime;
 
-/// The session of a client.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Session {
     /// The newest applied sequence number.
@@ -49,7 +48,6 @@ impl Session {
         }
     }
 
-    /// The reply to the newest batch.
     pub(crate) fn reply(&self) -> BatchReply {
         self.decode_reply()
             .expect("replies are encoded here, and checked when a snapshot is read")
@@ -65,7 +63,6 @@ impl Session {
         rest.is_empty().then_some(reply)
     }
 
-    /// Whether the session has ended.
     pub(crate) fn has_ended(&self, now: ClusterTime) -> bool {
         self.used_at.plus_ms(SESSION_IDLE_MS) <= now
     }

@@ -30,7 +30,6 @@ impl SessionTable {
         self.keys
     }
 
-    /// The sessions of clients.
     pub(crate) fn clients(&self) -> u64 {
         self.by_id.len() as u64 - self.keys
     }

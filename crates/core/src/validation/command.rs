@@ -10,7 +10,6 @@ use crate::limits::{Limits, MAX_CALLER_BYTES, MAX_EVICTION_CANDIDATES, MAX_FIRE}
 use crate::policy::{EffectivePolicy, GlobalOptions, Policy, PolicyOption, encoding};
 use crate::validation::check_reason;
 
-/// Checks the values of a command.
 pub(crate) fn validate(command: &Command) -> Result<(), Refusal> {
     match command {
         Command::Bootstrap(first) => {

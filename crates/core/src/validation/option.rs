@@ -135,7 +135,6 @@ fn check_classes(classes: &ClassRules) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Checks the name of a class.
 pub(super) fn check_class(field: &'static str, class: &str) -> Result<(), Refusal> {
     let problem = if class.is_empty() || class.len() > MAX_CLASS_BYTES {
         let bytes = class.len();

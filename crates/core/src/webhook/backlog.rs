@@ -1,11 +1,5 @@
 //! Queues the changes for one [webhook](super), and applies the steps of their delivery.
 //!
-//! A webhook tells a *receiver*, such as Slack, about circuits. A *change* is the start or the end
-//! of a circuit's incident, or a new mode. It waits in the *backlog* until the leader *seals* it,
-//! which means that the leader moves it into the next message. The *leader* is the node that the
-//! cluster has elected to write its replicated log. The message stays until the receiver has
-//! accepted it. Then the leader seals the next one.
-//!
 //! A receiver can be down for days, and every node must store the backlog. So the backlog has at
 //! most 3 MiB, and drops its oldest changes when it is full. The next message then has a [`Gap`],
 //! which says how many are missing.
@@ -20,8 +14,7 @@
 //! has no such message. So the leader goes through the circuits, and resolves their alerts one by
 //! one. That is a [`Sweep`].
 //!
-//! A parameter `level` is the *feature level*, the version of the rules and of the storage format
-//! that all nodes have agreed to use. Ends are kept from level 8 on.
+//! Ends are kept from feature level 8 on.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,15 +1,10 @@
 //! What the messages of a [webhook](super) say: changes of circuits, and gaps where changes are
 //! missing.
 //!
-//! A webhook sends its messages to a *receiver*, such as a pager. The receiver keeps a list of
-//! ongoing *incidents*, the times in which a circuit is open or otherwise impaired. One [`Change`]
-//! starts an incident, and another ends it. A change can also say that an operator has set a
-//! *mode*, such as `forced_open`. Each change comes from an *event*, the cluster's numbered record
-//! of what happened to a circuit.
-//!
-//! Undelivered changes wait in the webhook's *backlog*. They get lost if the receiver is down until
-//! the backlog overflows, or if the cluster is restored from a backup. The next message then has a
-//! [`Gap`], such as "120 changes between 10:00 and 10:20 are missing". There are two cases:
+//! A receiver keeps a list of ongoing incidents: one [`Change`] starts an incident, and another
+//! ends it. Changes get lost if the receiver is down until the backlog overflows, or if the cluster
+//! is restored from a backup. The next message then has a [`Gap`], such as "120 changes between
+//! 10:00 and 10:20 are missing". There are two cases:
 //!
 //! - The receiver still gets the end of each incident in its list. So the list stays valid. After
 //!   the gap, the receiver also gets the lost starts of the incidents that still last.

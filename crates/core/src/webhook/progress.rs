@@ -1,11 +1,6 @@
 //! Stores the progress of the work that a [webhook](super) cannot do at the moment when a circuit
 //! changes.
 //!
-//! A webhook tells a *receiver*, such as a pager, when an *incident* begins and ends. An incident
-//! is a time in which a circuit is open or otherwise impaired. Each start or end first goes into
-//! the webhook's *backlog*, from which the leader sends it. The *leader* is the node that the
-//! cluster has elected to write its replicated log.
-//!
 //! Three kinds of work happen later. Their progress is replicated, so that a new leader can
 //! continue them:
 //!
@@ -22,9 +17,8 @@
 //! [`Schedule`] says when. Stored names call a scan a *release*, as in
 //! [`Step::Release`](super::Step::Release). `machine/webhooks` has the logic.
 //!
-//! The *feature level* is the version of the rules and of the storage format that all nodes of the
-//! cluster have agreed to use. Outages exist from level 9 on, and also handle the minimum duration.
-//! At level 8, [`Held`] handles it.
+//! Outages exist from feature level 9 on, and also handle the minimum duration. At level 8,
+//! [`Held`] handles it.
 
 use std::sync::Arc;
 

@@ -36,7 +36,6 @@ pub struct StoredHistory {
 }
 
 impl History {
-    /// The indexes of all days.
     pub(super) fn indexes(&self) -> Vec<(Day, DayIndex)> {
         let mut indexes = Vec::new();
         for (day, slot) in self.all_days() {

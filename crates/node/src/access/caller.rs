@@ -147,7 +147,6 @@ impl Caller {
         })
     }
 
-    /// See [`stream_permit`].
     fn stream_permit(&self) -> Result<Option<OwnedSemaphorePermit>, Status> {
         let permit = self.grant.streams.clone().map(Semaphore::try_acquire_owned);
         permit.transpose().map_err(|_| {

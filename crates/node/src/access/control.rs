@@ -32,10 +32,8 @@ use crate::config::{Config, SecurityMode};
 use crate::errors::{self, unauthenticated};
 use crate::security::expiring_tokens::log_expiring_tokens;
 
-/// The response to a request.
 type ResponseFuture<E> = BoxFuture<'static, Result<Response<Body>, E>>;
 
-/// The access control of a node.
 pub(crate) struct AccessControl {
     replica: Replica,
     cluster: String,

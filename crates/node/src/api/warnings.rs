@@ -94,7 +94,6 @@ impl Api {
     }
 }
 
-/// The id of a valid session.
 pub(super) fn session_id(session: Option<&v1::Session>) -> Option<u128> {
     session?.id[..].try_into().ok().map(u128::from_be_bytes)
 }

@@ -108,7 +108,6 @@ pub(super) const OTHER_VARIABLES: &[&str] = &[
     "BRAMA_STREAM",
 ];
 
-/// Returns a key with its kind.
 pub(super) fn find(key: &str) -> Option<(&'static str, Kind)> {
     KEYS.iter().find(|(name, _)| *name == key).copied()
 }

@@ -89,7 +89,6 @@ pub fn load(sources: &Sources) -> Result<Loaded, ConfigError> {
     Ok(Loaded { config, settings })
 }
 
-/// The origins of values.
 pub(super) struct Origins<'a> {
     figment: &'a Figment,
 }

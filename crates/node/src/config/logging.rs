@@ -27,7 +27,6 @@ pub enum LoggingError {
 #[must_use = "buffered lines are lost if the process ends before this is dropped"]
 pub struct Log(#[allow(dead_code, reason = "dropping it writes the buffered lines")] WorkerGuard);
 
-/// The number of buffered lines.
 const MAX_BUFFERED_LINES: usize = 10_000;
 
 /// Sends all log lines of this process to standard error. Can be called once.

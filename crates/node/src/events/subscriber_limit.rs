@@ -74,7 +74,6 @@ impl SubscriberLimit {
         self.shared.limit
     }
 
-    /// The number of subscribers.
     pub(crate) fn count(&self) -> usize {
         self.shared.slots.lock().positions.len()
     }

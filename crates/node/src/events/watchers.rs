@@ -53,7 +53,6 @@ pub(crate) enum Interest {
     DecisionChanges,
 }
 
-/// The watchers of one circuit.
 #[derive(Debug, Default)]
 struct CircuitWatchers {
     all_events: WatcherGroup,
@@ -186,7 +185,6 @@ impl WatcherIndex {
         id
     }
 
-    /// Removes a subscriber.
     pub(super) fn remove(&mut self, id: u64, names: &[CircuitName], interest: Interest) {
         self.wakers.remove(&id);
         if !is_indexed(names) {

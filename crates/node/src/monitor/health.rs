@@ -20,7 +20,6 @@ const MAX_SILENCE: Duration = Duration::from_secs(30);
 /// The time between two looks of [`log_lag`].
 const LAG_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A health check.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Check {
     /// The name in `?exclude=` and in the metric's label.
@@ -67,7 +66,6 @@ pub(crate) struct Health {
     pub(crate) stopping: CancellationToken,
 }
 
-/// The result of the checks of one page.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CheckResult {
     /// Whether all checks pass that are not excluded.

@@ -88,7 +88,6 @@ impl Control {
         self.figures.bytes.load(Relaxed)
     }
 
-    /// See [`Controller::success_time`].
     pub(crate) fn success_time(&self, name: &CircuitName) -> Option<Duration> {
         self.with(|controller, machine, now| controller.success_time(machine.circuit_id(name)?, now))
     }
@@ -103,7 +102,6 @@ impl Control {
         })
     }
 
-    /// See [`Controller::forget`].
     pub(crate) fn forget(&self, circuit: CircuitId, sessions: &[u128]) {
         self.controller.lock().forget(circuit, sessions);
     }

@@ -1,14 +1,5 @@
 //! Delivers the messages of webhooks while this node is the leader.
 //!
-//! | file | purpose |
-//! | --- | --- |
-//! | [`delivery`] | decides what one webhook does next, and when |
-//! | [`outbox`] | splits a message into small requests |
-//! | [`payload`] | writes a request as JSON, for Slack or for PagerDuty |
-//! | [`post`](mod@post) | signs a request, and makes one attempt to send it |
-//! | [`connect`] | opens a connection, with TLS and through a proxy |
-//! | [`target`] | checks URLs and addresses |
-//!
 //! Backlogs and messages are replicated: see [`brama_core::webhook`]. Each webhook has its own
 //! delivery, so a receiver that hangs delays no other one. No log line has a URL or a key.
 

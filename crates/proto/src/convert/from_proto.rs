@@ -120,7 +120,6 @@ pub fn configure(message: v1::ConfigureRequest) -> Result<Command, Refusal> {
     })))
 }
 
-/// Finds the options in `clear`.
 pub(super) fn cleared_options(names: &[String]) -> Result<Vec<PolicyOption>, Refusal> {
     let parse = |name: &String| PolicyOption::parse(name).ok_or_else(|| unknown_option(name));
     let options: Vec<_> = names.iter().map(parse).collect::<Result<_, _>>()?;

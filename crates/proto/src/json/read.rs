@@ -184,7 +184,6 @@ fn whole(value: &Value, min: i128, max: i128) -> Result<u64, String> {
     }
 }
 
-/// Appends a field with bytes.
 fn append(number: u32, bytes: &[u8], message: &mut Vec<u8>) {
     encode_key(number, WireType::LengthDelimited, message);
     encode_varint(bytes.len() as u64, message);

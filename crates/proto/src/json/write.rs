@@ -13,7 +13,6 @@ use crate::convert::system_time;
 #[error("the bytes are not an encoded message of this type")]
 pub struct Malformed;
 
-/// A value as it is encoded.
 #[derive(Clone, Copy, Debug)]
 enum Encoded<'a> {
     /// A varint, or the bits of a fixed-size number.

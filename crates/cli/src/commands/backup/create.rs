@@ -26,7 +26,6 @@ use crate::unicode;
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
 const PIECE_BYTES: u64 = 256 * 1024;
 
-/// `brama backup ..`
 #[derive(Args, Debug)]
 pub(crate) struct Create {
     /// The file, which gets mode 0600, or - for standard output. Only a complete backup replaces

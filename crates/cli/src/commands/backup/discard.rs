@@ -10,7 +10,6 @@ use super::summary::Summary;
 use crate::exit::{CommandError, CommandResult};
 use crate::output::outln;
 
-/// `brama discard ..`
 #[derive(Args, Debug)]
 pub(crate) struct Discard {
     /// The data directory. Files that no node has written stay

@@ -18,7 +18,6 @@ use crate::output::{CircuitTable, json, outln, print_policy};
 
 const PAGE_CIRCUITS: usize = 1000;
 
-/// `brama inspect ..`
 #[derive(Args, Debug)]
 pub(crate) struct Inspect {
     /// A backup (- is standard input), a folder of backups, or the data directory of a stopped

@@ -19,7 +19,6 @@ use crate::exit::{CommandError, CommandResult, eprint_line};
 use crate::output::outln;
 use crate::process;
 
-/// `brama restore ..`
 #[derive(Args, Debug)]
 pub(crate) struct Restore {
     /// The backup, a folder (its newest sound backup), or - for standard input
@@ -37,7 +36,6 @@ pub(crate) struct Restore {
     target: Target,
 }
 
-/// `brama recover ..`
 #[derive(Args, Debug)]
 pub(crate) struct Recover {
     /// The data directory of the surviving node; nothing in it is changed

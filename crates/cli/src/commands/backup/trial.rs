@@ -30,7 +30,6 @@ const CLIENT_VARIABLES: &str = "BRAMA_CA BRAMA_CERT BRAMA_KEY BRAMA_TOKEN_FILE";
 /// A member needs an address for other nodes, but the copy opens no port for them.
 const NO_PEER_ADDRESS: &str = "none.invalid:1";
 
-/// `brama try-backup ..`
 #[derive(Args, Debug)]
 pub(crate) struct TryBackup {
     /// A backup, a folder (its newest sound backup), or - for standard input

@@ -5,7 +5,6 @@ use clap::Args;
 use crate::args::ConditionArgs;
 use crate::connection::Connection;
 
-/// `brama top ..`
 #[derive(Args, Debug)]
 pub(crate) struct Top {
     /// Only circuits with this scope, or "" for circuits without one

@@ -1,9 +1,8 @@
 //! The rules that keep one broken client from opening a circuit for the whole fleet.
 //!
-//! Failures can mean that the dependency is down, or that one client is *sick*, for example because
-//! its network is broken. The *controller* (`brama-controller`) judges that. It is the part of the
-//! cluster that watches the calls of each client. The state machine gives it the time to judge, and
-//! enforces its [decisions](super::decisions). This file has four mechanisms for that:
+//! The state machine gives the controller the time to judge whether the dependency is down or one
+//! client is *sick*, and enforces its [decisions](super::decisions). The [parent module](super)
+//! explains the idea and its terms. This file has four mechanisms:
 //!
 //! - **The wait.** If a rule for opening is met while other clients have successes, the circuit
 //!   waits for a decision. Without one, it opens after 450 ms ([`MAX_WAIT_MS`]). If the rule is a
@@ -27,17 +26,10 @@
 //! - The *generation* of a circuit is a number that grows with each change of its state.
 //! - An *item* is the part of a report for one circuit. It is *late* if its calls began in an
 //!   earlier generation.
-//! - A *reporter* is the sender of a report. It *decides* if it is a Brama library, which admits or
-//!   rejects calls by itself. Other reporters ask the cluster about each call.
 //! - A *caller* is one of the last three clients with a success, which the circuit remembers.
 //! - The *window* has the recent calls of the circuit, for the rules with a rate or a count.
 //! - In a large fleet, only randomly chosen calls count for a run. These are the
 //!   [*sampled*](crate::command::ReportItem::sampled) calls.
-//! - An *event* records a change of a circuit, such as a reported failure or an opening. The
-//!   cluster numbers its events, and that number is the *revision*.
-//! - The *feature level* is the version of the rules and of the storage format that all nodes of
-//!   the cluster have agreed to use. The controller exists from level 9 on. Methods that end in
-//!   `_8` have the older rules of [level 8](level_8).
 
 use std::sync::Arc;
 

@@ -1,27 +1,11 @@
 //! Applies the [decisions](crate::controller::decision) of the controller to a circuit.
 //!
-//! The *controller* (`brama-controller`) is the part of the cluster that watches the calls of each
-//! client. It decides which client to suspend, whether the circuit opens, and how many calls an
-//! adaptive circuit admits. Each decision goes into the Raft log as an [`Action`], and every node
-//! applies it here.
-//!
-//! For example, one client has failed five times in a row while others succeed. That meets a rule
-//! for opening. But the circuit does not open yet, and [*waits*](super::controlled) for a decision:
-//!
-//! - `Suspend` makes only that client reject its calls, for a time that is its *pause*.
-//! - `Dismiss` ends the wait, and keeps the circuit closed.
-//! - `Open` opens the circuit.
-//!
-//! Other actions make an adaptive circuit [*shed*](super::shedding) calls: it stays closed, and
-//! admits only a part of them. In a *stop*, it admits nearly none.
-//!
-//! The circuit can change between a decision and its log entry. So each action checks that it still
+//! Each decision goes into the Raft log as an [`Action`], and every node applies it here. The
+//! circuit can change between a decision and its log entry, so each action checks that it still
 //! fits, and otherwise does nothing.
 //!
 //! The functions return a [`Transition`] if the circuit opens or closes. They write any other
-//! change that the cluster must record, such as a suspension, into the parameter `effect`. The
-//! parameter `rules` has the circuit's policy, the time, and the *feature level*, which is the
-//! version of the rules that all nodes have agreed to use.
+//! change that the cluster must record, such as a suspension, into the parameter `effect`.
 
 use crate::circuit::rules::{MetRule, RuleEffect};
 use crate::circuit::{Circuit, Rules, State, Transition};

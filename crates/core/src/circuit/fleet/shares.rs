@@ -1,10 +1,8 @@
 //! Remembers which of a circuit's recent calls came from the clients with the most failures.
 //!
-//! A circuit computes its failure rate from its recent calls, its *window*. With the option
-//! `min_reporters`, the rate must reach its threshold even [without the worst
-//! clients](super::worst_clients). The window has only sums, so this table says whose calls they
-//! are. For example, a window has 100 calls with 60 failures. If the table shows that one client
-//! made 60 calls and all of them failed, the other 40 calls have no failure.
+//! With the option `min_reporters`, a rate must reach its threshold even [without the worst
+//! clients](super::worst_clients). The circuit's window has only sums, so this table says whose
+//! calls they are.
 //!
 //! The table has at most 32 clients ([`MAX_SHARES`]). Any call that is not in the table counts for
 //! the rest of the fleet. That applies to the calls of clients with few failures, and to those that
@@ -13,8 +11,6 @@
 //! # Terms
 //!
 //! - A *share* is one client's calls in the window.
-//! - A *reporter* is the id under which a client sends its reports.
-//! - A [`Sample`] has three counts: calls, failures and slow calls.
 //! - The window keeps its calls in numbered *buckets*, and drops the oldest bucket as it moves on.
 //! - A *part* of a share has the client's calls in one bucket. It has the number of that bucket, so
 //!   its calls leave the share when they leave the window.
@@ -31,7 +27,6 @@ const MAX_SHARES: usize = 2 * MAX_REPORTERS as usize;
 /// that covers a number of calls can have more, and the oldest parts are then merged.
 const MAX_PARTS: usize = 16;
 
-/// The shares of one window.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Shares(Vec<Share>);
 

@@ -5,8 +5,7 @@
 //! overloaded dependency can answer. In a *stop*, the dependency is down or refuses all calls, and
 //! only a *probe traffic* passes to look for the recovery.
 //!
-//! The *controller* (`brama-controller`) is the part of the cluster that watches the calls of each
-//! client. It decides how many calls pass, and the state machine stores that decision as a
+//! The controller decides how many calls pass, and the state machine stores that decision as a
 //! [`Shed`]. Each decision has a *lease*: it ends after a given time unless the controller renews
 //! it. So calls are not rejected for ever if the controller fails.
 //!
@@ -24,14 +23,8 @@
 //! A dependency with a rate limit is different, because it states when calls may try again
 //! (`retry_after`). The controller can end such an incident after that time, even if nobody calls.
 //!
-//! # Terms
-//!
-//! - An operator's *mode*, such as `forced_closed`, overrules the shedding for clients. The circuit
-//!   keeps its shedding *underneath* the mode.
-//! - An *event* is the stored record of a change. A function with a parameter `effect` writes there
-//!   what the event must say.
-//! - `rules.level` is the *feature level*, the version of the rules that all nodes of the cluster
-//!   have agreed to use. Methods that end in `_8` have the older rules of level 8.
+//! An operator's mode, such as `forced_closed`, overrules the shedding for clients. The circuit
+//! keeps its shedding *underneath* the mode.
 
 use super::{Controlled, FleetState};
 use crate::circuit::rule_input::RuleInput;

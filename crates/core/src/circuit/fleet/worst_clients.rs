@@ -12,10 +12,8 @@
 //! It would not be enough to require failures from `min_reporters` clients. A stray failure of any
 //! other client would then make two reporters, and open the circuit.
 //!
-//! The *window* has the sums of the circuit's recent calls. The [`Shares`] say how many of these
-//! calls came from each of the clients with the most failures. A [`Sample`] has three counts:
-//! calls, failures and slow calls. A call is *bad* if it counts towards the rate: it has failed, or
-//! it was slow, depending on the rule.
+//! The [`Shares`] say how many calls of the window came from each of the worst clients. A call is
+//! *bad* if it counts towards the rate: it has failed, or it was slow, depending on the rule.
 
 use super::shares::Shares;
 use crate::circuit::Rules;

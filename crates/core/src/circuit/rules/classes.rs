@@ -87,7 +87,6 @@ pub(crate) struct ClassRun {
 }
 
 impl ClassCounts {
-    /// The current run of a class.
     pub(crate) fn run(&mut self, class: &Name) -> &mut ClassRun {
         let found = self.runs.iter().position(|run| run.class == *class);
         let at = found.unwrap_or_else(|| {
@@ -105,7 +104,6 @@ impl ClassCounts {
         &mut self.runs[at]
     }
 
-    /// Ends all runs.
     pub(crate) fn end_runs(&mut self) {
         self.runs.clear();
     }

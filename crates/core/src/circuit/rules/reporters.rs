@@ -12,7 +12,6 @@ use crate::types::time::OptionalTime;
 /// The reporter of all reports without a session.
 pub(crate) const WITHOUT_SESSION: u128 = 0;
 
-/// The reporters of the failures in a run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct RunReporters(Vec<u128>);
 

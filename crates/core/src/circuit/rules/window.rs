@@ -21,7 +21,6 @@ use crate::types::time::ClusterTime;
 /// The largest count in a bucket. The sum of all buckets must fit in the same type.
 const MAX_COUNT: u32 = u32::MAX / BUCKETS as u32;
 
-/// The counts of one circuit.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct WindowCounts {
     options: WindowOptions,
@@ -98,7 +97,6 @@ impl WindowOptions {
 }
 
 impl WindowCounts {
-    /// An empty window.
     pub(crate) fn new(options: WindowOptions) -> Self {
         Self {
             options,
@@ -328,7 +326,6 @@ impl WindowCounts {
         self.sum.failures | self.sum.slow | self.sum.reported_failures > 0
     }
 
-    /// The counts in the window at `now`.
     pub(crate) fn figures_at(&self, now: ClusterTime) -> WindowFigures {
         if self.last_calls.is_some() {
             return self.figures();

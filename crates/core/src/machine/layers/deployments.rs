@@ -1,31 +1,6 @@
-//! Applies the commands that make the policy of a circuit follow the
-//! [deployments](crate::layers::deployment) of a service.
-//!
-//! In a service that follows its deployments, each starting process *declares* the policy in its
-//! code: it sends that policy to the cluster. Old and new processes declare in any order, so the
-//! process that started last decides. For example, a process that started at 10:05 declares
-//! `max_attempts` 10. A process that started at 09:00 then declares 5, and the circuit keeps 10. If
-//! all processes with 10 end, the leader notices that, and the 5 applies again.
-//! [`crate::layers::deployment`] has the types for these rules.
-//!
-//! # Terms
-//!
-//! - The *leader* is the node that the cluster has elected to write its replicated log.
-//! - The [`Declarer`] is what a circuit stores for this: the newest process, and the declared
-//!   policies.
-//! - A *release* is one declared policy, with a list of the processes that have declared it. It
-//!   stands for a version of the service, and not of Brama.
-//! - The [`Standing`] of a process says whether it is the newest of the service that the circuit
-//!   follows.
-//! - A policy has *lost* if the leader has replaced it because its processes have ended, or never
-//!   ran for long. A new process with that policy does not bring it back just by starting. The
-//!   process must first *settle*, which means that it runs for a minute. So a short job cannot
-//!   change the policy each time it runs.
-//! - A policy has three [*layers*](crate::layers): values from the code, values from files,
-//!   and values that operators have set by hand. The later ones win. A declaration changes only the
-//!   layer of the code, which is the *registered* policy.
-//! - The *feature level* is the version of the rules and of the storage format that all nodes of
-//!   the cluster have agreed to use.
+//! Applies the commands that make the policy of a circuit follow the deployments of a service.
+//! [`crate::layers::deployment`] explains the rules and their terms. A declaration changes only
+//! the [layer](crate::layers) of the code, which is the *registered* policy.
 
 use crate::circuit::Circuit;
 use crate::circuit::controls::Registration;

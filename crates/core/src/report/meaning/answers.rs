@@ -369,7 +369,6 @@ pub(super) const MYSQL_TYPES: &[&str] = &[
     "mysql::MySqlError",
 ];
 
-/// The types whose number is one of SQLite.
 pub(super) const SQLITE_TYPES: &[&str] = &[
     "sqlite3.Error",
     "sqlite.Error",
@@ -392,7 +391,6 @@ pub(super) const MONGODB_TYPES: &[&str] = &[
     "mongodb::error::Error",
 ];
 
-/// The types whose number is one of SQL Server.
 pub(super) const SQL_SERVER_TYPES: &[&str] = &[
     "pymssql._mssql.MSSQLException",
     "pymssql.exceptions.Error",

@@ -97,7 +97,6 @@ fn find_sqlstate(sqlstate: &str) -> Option<Finding> {
     })
 }
 
-/// The finding for a known code.
 pub(super) fn find_code(code: &str) -> Option<Finding> {
     let is_extended = code.starts_with("SQLITE_CONSTRAINT_") && !INVALID_ROW.codes.contains(&code);
     let code = if is_extended { "SQLITE_CONSTRAINT" } else { code };
@@ -107,7 +106,6 @@ pub(super) fn find_code(code: &str) -> Option<Finding> {
     })
 }
 
-/// The finding for a known type.
 pub(super) fn find_type(name: &str) -> Option<Finding> {
     ANSWERS
         .iter()

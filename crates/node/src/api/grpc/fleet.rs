@@ -34,7 +34,6 @@ use crate::{access, errors};
 const MAX_PERMITS: usize = 16;
 const DEFAULT_HEARTBEAT_MS: u32 = 1000;
 
-/// The circuits of a request.
 #[derive(Default)]
 pub(super) struct Circuits {
     pub(super) wanted: Vec<(Wanted, Option<v1::CircuitRegistration>)>,

@@ -289,7 +289,6 @@ fn earlier(time: ClusterTime, ms: u64) -> ClusterTime {
     ClusterTime::from_micros(time.as_micros().saturating_sub(ms.saturating_mul(1000)))
 }
 
-/// The length of each period in minutes.
 fn step_minutes(step_ms: u64, period: Period) -> u64 {
     let minutes = u64::from(minute_of(period.to) - minute_of(period.from)) + 1;
     if step_ms > 0 {

@@ -55,7 +55,6 @@ fn contact(own_id: u64, nodes: &[v1::Node]) -> &'static str {
 }
 
 impl Api {
-    /// Asks a member for its status.
     async fn ask(&self, member: MemberStatus) -> v1::Node {
         let status = if member.node_id == self.replica.node_id() {
             Ok(self.node_status())

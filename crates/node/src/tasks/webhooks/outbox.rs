@@ -103,7 +103,6 @@ impl Outbox {
         }
     }
 
-    /// See [`Webhook::sequence`].
     pub(super) fn sequence(&self) -> u64 {
         self.sequence
     }

@@ -80,7 +80,6 @@ const FILES: &[(&str, &str)] = files!(
     "worker.js"
 );
 
-/// The name of the folder.
 static FOLDER: LazyLock<String> = LazyLock::new(|| {
     let mut hash = Xxh3::new();
     for (name, content) in FILES {

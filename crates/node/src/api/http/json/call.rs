@@ -49,7 +49,6 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    /// Responds to a request of this route.
     pub(super) async fn respond(&self, route: &Route, request: Request) -> Response {
         match self.try_respond(route, request).await {
             Ok(response) => response,

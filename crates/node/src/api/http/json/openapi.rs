@@ -13,7 +13,6 @@ use brama_proto::json::comment;
 const DESCRIPTION: &str = "Circuit breakers that a whole fleet shares. 64-bit numbers are JSON numbers. Ignore \
     fields and values that you do not know: newer versions add some.";
 
-/// The document.
 pub(super) fn document(routes: &[Route]) -> Value {
     let mut schemas = Schemas::new();
     for route in routes {

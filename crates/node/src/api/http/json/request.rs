@@ -70,7 +70,6 @@ impl RequestJson {
         Ok(Self { fields })
     }
 
-    /// Adds the parameters of the query.
     pub(super) fn add_query(&mut self, route: &Route, query: &str) -> Result<(), Problem> {
         for (name, text) in form_urlencoded::parse(query.as_bytes()) {
             let (plain, key) = match name.strip_suffix(']').and_then(|name| name.split_once('[')) {

@@ -334,7 +334,6 @@ impl fmt::Display for Parameter {
     }
 }
 
-/// The choice to which a field belongs.
 pub(super) fn choice_of(field: &FieldDescriptor) -> Option<OneofDescriptor> {
     field.containing_oneof().filter(|choice| !choice.is_synthetic())
 }
