@@ -72,6 +72,10 @@ pub(crate) enum ClientCommand {
     #[command(subcommand)]
     Profile(profiles::Profile),
     /// Print the policies of circuits, profiles and defaults as a file
+    #[command(
+        after_help = "Each option has the value from a file, or else the manual or registered one.\n\
+        The owner is the entries' common owner, or else the scope, or else `default`."
+    )]
     Export(policy_files::Export),
     /// Show what applying policy files would change (exit code 12: there are differences)
     Diff(policy_files::Diff),
@@ -108,6 +112,9 @@ pub(crate) enum ClientCommand {
     /// Verify and list a backup, a folder of backups, or the data directory of a stopped node
     Inspect(backup::Inspect),
     /// Serve a temporary copy of a backup, apart from the real cluster and its webhooks
+    #[command(
+        after_help = "It reads no configuration, listens only on 127.0.0.1, and keeps its data in TMPDIR."
+    )]
     TryBackup(backup::TryBackup),
     /// Delete the data directory of a stopped node
     Discard(backup::Discard),

@@ -237,7 +237,7 @@ features! {
     describes_incidents: ELEVENTH,
     /// Reports say after which time calls have timed out, and for how long they are throttled.
     has_failure_times: TWELFTH,
-    /// Throttling is a cause of its own, and its stated time sets advice and open periods.
+    /// Throttling is a cause of its own, and its `Retry-After` sets advice and open periods.
     follows_throttling: TWELFTH,
     /// The cleanup keeps the settings of a circuit, and a later registration gets them back.
     keeps_settings: TWELFTH,
@@ -249,7 +249,7 @@ features! {
     counts_wrong_requests: TWELFTH,
     /// The controller stores what begins and ends pages.
     stores_memory: THIRTEENTH,
-    /// The incident of a rate limit ends by silence after its stated time.
+    /// The incident of a rate limit ends by silence after its `Retry-After`.
     ends_throttling: THIRTEENTH,
     /// Commands and selectors treat kept settings like those of a registered circuit.
     changes_kept_settings: THIRTEENTH,

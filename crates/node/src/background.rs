@@ -1,4 +1,4 @@
-//! Threads that get processor time only when the node does not need it: a busy minute of history
+//! Threads that get CPU time only when the node does not need it: a busy minute of history
 //! or a backup takes a second to write, and reports must not wait for that.
 
 use std::io;

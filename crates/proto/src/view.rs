@@ -351,7 +351,7 @@ pub fn tag(view: &v1::CircuitView, context: impl Hash) -> String {
         shedding.as_ref().map(|shedding| shedding.encode_to_vec()),
         limit.map(|limit| limit.encode_to_vec()),
         // Its time and its reason change too often, and arrive with the next limit. But clients do
-        // not count a stated time down, so each second of it makes a new view.
+        // not count a Retry-After down, so each second of it makes a new view.
         rejection.as_ref().map(|rejection| {
             let is_throttled = shedding.as_ref().is_some_and(|shedding| shedding.throttled);
             (

@@ -17,8 +17,13 @@ use crate::unicode;
 #[derive(Subcommand, Debug)]
 pub(crate) enum Cluster {
     /// Show the state of the nodes at all endpoints, and the members of the cluster
+    #[command(
+        after_help = "Nodes with the same APPLIED index must have the same STATE HASH.\n\
+        STATE is the result of their last comparison."
+    )]
     Status(Connection),
-    /// Add a running node as a learner, which replicates the log but has no vote
+    /// Add a running node as a learner, which replicates the log but has no vote, or change
+    /// the addresses of a member
     AddLearner(AddLearner),
     /// Turn a learner that is up to date into a voter
     Promote(Member),

@@ -46,7 +46,8 @@ struct FileArgs {
     /// Policy files, folders with such files (*.toml), or - for standard input
     #[arg(value_name = "FILE", required = true)]
     files: Vec<PathBuf>,
-    /// Also remove the entries of the files' owners that the files no longer have; never a circuit
+    /// Also remove the entries of the files' owners that the files no longer have; never a
+    /// circuit, or an entry outside the token's scopes. An owner without a file keeps its entries
     #[arg(long)]
     prune: bool,
     /// Take over entries of other owners, and equal values that were set by hand
@@ -58,7 +59,8 @@ struct FileArgs {
 pub(crate) struct Diff {
     #[command(flatten)]
     files: FileArgs,
-    /// Count values that were set by hand as differences, also those that the files do not name
+    /// Count values that were set by hand as differences, also those that the files do not name.
+    /// It examines the files' entries, the circuits that inherit from them, and what those inherit
     #[arg(long)]
     fail_on_manual: bool,
     #[command(flatten)]

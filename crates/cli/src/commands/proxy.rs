@@ -88,7 +88,8 @@ struct Flags {
     /// The longest pause in a body, and the longest life of an unused connection of a caller
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = humantime::parse_duration)]
     idle_timeout: Duration,
-    /// How long running requests may go on after SIGTERM
+    /// How long running requests may go on after SIGTERM. The last reports then take up to
+    /// BRAMA_TIMEOUT
     #[arg(long, value_name = "TIME", default_value = "25s", value_parser = humantime::parse_duration)]
     drain_timeout: Duration,
     /// The most running calls. Further ones are rejected [default: any number]

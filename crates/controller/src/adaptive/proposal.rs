@@ -36,7 +36,7 @@ const LIMIT_TOLERANCE: f64 = 1.05;
 /// The least factor by which probe traffic must change to be proposed. Probe traffic need not be
 /// exact.
 const STOP_TOLERANCE: f64 = 1.4;
-/// The most milliseconds by which two stated times differ only by their rounding.
+/// The most milliseconds by which two `Retry-After` values differ only by their rounding.
 const STATED_TOLERANCE_MS: u64 = 1000;
 
 /// A decision that is not applied yet.

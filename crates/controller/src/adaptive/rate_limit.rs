@@ -13,10 +13,10 @@ const FAILURE_DECAY: f64 = 0.7;
 const CAUSE_SHARE: f64 = 0.75;
 /// After so many refusals without a success, the rate limit refuses all calls.
 const BLOCKING_RUN: u64 = 10;
-/// The number of stated times that are kept. It is the fewest whose median ignores one wrong time.
+/// How many `Retry-After` values are kept: the fewest whose median ignores one wrong value.
 const STATED_TIMES: usize = 3;
 
-/// The refusals count as current for their stated time, within these bounds, in milliseconds.
+/// The refusals count as current for their `Retry-After`, within these bounds, in milliseconds.
 const CURRENT_MS: RangeInclusive<u64> = 1000..=MAX_PAUSE_MS;
 
 /// What causes most of the recent failures.
@@ -100,7 +100,7 @@ impl RateLimit {
         self.has_long_window && self.run >= BLOCKING_RUN
     }
 
-    /// When calls are accepted again. It is the median of the stated times, so that one wrong time
+    /// When calls are accepted again. It is the median `Retry-After`, so that one wrong time
     /// changes nothing.
     pub(super) fn retry_at(&self, now: ClusterTime) -> Option<ClusterTime> {
         let mut ends: Vec<_> = self.stated.into_iter().filter(|end| *end > now).collect();

@@ -21,7 +21,7 @@ pub(crate) struct Run {
     pub(crate) rate_limited: u64,
     /// The last refusals in a row that have stated a time above [`MAX_PAUSE_MS`].
     pub(crate) long_refusals: u64,
-    /// The end of the last stated time.
+    /// The end of the last `Retry-After`.
     pub(crate) retry_at: ClusterTime,
     /// Whether all failures of the last report answer a client error.
     pub(crate) ends_invalid: bool,

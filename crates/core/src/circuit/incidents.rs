@@ -37,7 +37,7 @@ impl Circuit {
     }
 
     /// Whether its incident is that of a rate limit: a shedding with that cause, or an opening for
-    /// a stated time.
+    /// a `Retry-After`.
     pub(crate) fn is_throttled(&self) -> bool {
         match self.shedding() {
             Some(shedding) => shedding.cause == SheddingCause::Throttling,

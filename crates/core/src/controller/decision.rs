@@ -127,7 +127,7 @@ pub enum Action {
     /// Replaces what the controller has stored of the circuit. It changes nothing else.
     Remember(Memory),
     /// Ends the incident of a rate limit as [`Ending::Silence`], because nobody has called after
-    /// the stated time. A half-open circuit closes.
+    /// the `Retry-After`. A half-open circuit closes.
     EndThrottling,
     /// Lets the status say that the fleet gets no answers, or with `None` no longer.
     NoteUnanswered(Option<NoAnswers>),

@@ -110,6 +110,6 @@ impl ClientId {
 pub struct Throttling {
     /// The end of the time that the last refusal has stated.
     pub until: ClusterTime,
-    /// The longest time from the end of a stated time to the next refusal, in milliseconds.
+    /// The longest time from the end of a `Retry-After` to the next refusal, in milliseconds.
     pub longest_pause_ms: u64,
 }

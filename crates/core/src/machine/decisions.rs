@@ -31,7 +31,7 @@ pub struct ControlledCircuit<'a> {
     pub has_built_in_expiry: bool,
     /// Whether a layer of the policy sets `max_attempts`. It then counts failures of any meaning.
     pub sets_max_attempts: bool,
-    /// Whether the feature level has the cause throttling, and openings for a stated time.
+    /// Whether the feature level has the cause throttling, and openings for a `Retry-After`.
     pub follows_throttling: bool,
     /// Set while a rule is met.
     pub waiting: Option<Waiting>,

@@ -32,7 +32,7 @@ const BACKLOG_LOAD: f64 = 0.75;
 /// A backlog lasts at most `min(FACTOR * time to retry, LONGEST)`. So no advice exceeds a minute.
 const BACKLOG_FACTOR: u64 = 30;
 const LONGEST_BACKLOG_MS: u64 = 50_000;
-/// If all calls are throttled, the advice is `min(rest of the stated time, LONGEST) + MARGIN`. The
+/// If all calls are throttled, the advice is `min(rest of Retry-After, LONGEST) + MARGIN`. The
 /// margin lets a call of the probe traffic end the stop first.
 const LONGEST_STATED_MS: u64 = 60_000;
 const STATED_MARGIN_MS: u64 = 1000;

@@ -8,7 +8,7 @@ use tokio::time::{Duration, Instant};
 
 use brama_core::ClusterTime;
 
-/// The approximate cost of one notification: processor time of the node and of the subscriber.
+/// The approximate cost of one notification: CPU time of the node and of the subscriber.
 const COST_PER_SUBSCRIBER: Duration = Duration::from_micros(65);
 /// A cluster is busy if its events are closer together than this, on average. Notifications then
 /// count twice, which leaves half of the time to the reports.
@@ -26,7 +26,7 @@ const BURST: Duration = Duration::from_millis(100);
 /// Intervals end when cluster time is a multiple of their length. So all nodes notify their
 /// subscribers at the same time, and on average the last subscriber waits for half an interval. If
 /// each of three nodes chose its own times, it would be three quarters. To compensate, intervals
-/// would have to be a third shorter, and the nodes would need 50 % more processor time.
+/// would have to be a third shorter, and the nodes would need 50 % more CPU time.
 #[derive(Debug)]
 pub(super) struct NotificationThrottle {
     /// When the cost of all notifications so far is covered.

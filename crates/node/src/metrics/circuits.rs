@@ -149,7 +149,7 @@ fn state(encoder: &mut Encoder<'_>, values: &Values) -> fmt::Result {
     ];
     encoder.gauges(
         "brama_cluster_limit",
-        "Limits of the cluster, set when it was created",
+        "Limits of the cluster, which `brama cluster limits` changes",
         ["limit"],
         limits,
     )

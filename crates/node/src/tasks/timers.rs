@@ -32,7 +32,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(5);
 /// wait for that.
 const MAX_TIMERS: usize = 100;
 /// How long timers and bulk commands wait after each circuit that they have changed. So all nodes
-/// and clients have processor time left for reports, also if a timer ends ten thousand modes.
+/// and clients have CPU time left for reports, also if a timer ends ten thousand modes.
 const PAUSE_FOR_CIRCUIT: Duration = Duration::from_micros(70);
 /// The longest sleep. Cluster time is adjusted slowly, so a long wait would be inexact.
 const MAX_WAIT: Duration = Duration::from_secs(1);

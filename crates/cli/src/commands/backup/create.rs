@@ -31,7 +31,7 @@ pub(crate) struct Create {
     /// The file, which gets mode 0600, or - for standard output. Only a complete backup replaces
     /// it. If it is no backup of the same cluster, it is renamed first
     file: PathBuf,
-    /// Include the history and the audit of the node
+    /// Include the history and the audit of the node, up to the last complete minute
     #[arg(long)]
     history: bool,
     /// linearizable (the default), local (works without a majority), or at-least=REVISION
