@@ -55,8 +55,7 @@ pub(crate) struct Feed {
     pub(crate) is_adaptive: bool,
     /// Whether clients must judge streamed calls by their ends, as of the last view.
     pub(crate) streams_break: bool,
-    /// Whether the circuit can have reduced sampling, judging by its policy and by the number of
-    /// its clients, as of the last view.
+    /// Whether the circuit can have reduced sampling, judging by its policy as of the last view.
     pub(crate) can_reduce_sampling: bool,
     /// The circuit cannot have reduced sampling before this time.
     pub(crate) samples_until: Option<Instant>,

@@ -37,7 +37,7 @@ use crate::reduced_sampling::{self, ReducedSampling};
 use crate::shares::{Reported, Shares};
 use crate::view::{self, Context, Known, View, Wanted};
 use crate::watcher::{Deliver, Marks, Watched, Watcher};
-use crate::{LocalState, call_window, sampling, spread};
+use crate::{LocalState, call_window, pace, sampling, spread};
 
 /// The most events that are read at once. The state is locked while they are read.
 const EVENT_PAGE: usize = 256;
@@ -59,6 +59,8 @@ const STRAIN_TIME: Duration = Duration::from_secs(2);
 /// How often the circuits that shed calls are read again, and their streams marked. That forgets
 /// those that have recovered, and lets the heartbeats carry what has changed without an event.
 const SHEDDING_REFRESH: Duration = Duration::from_secs(2);
+/// The period in which the circuits that a client reports are counted.
+const REPORTED_PERIOD: Duration = pace::MAX_CIRCUITS_INTERVAL.saturating_mul(2);
 /// The memory of one circuit of a stream, in bytes: its entries in the stream, in its feed, and in
 /// the node's list of clients for operators.
 const WATCHED_BYTES: usize = 100;
@@ -96,6 +98,8 @@ pub(crate) struct Feeds {
     shedding: HashMap<CircuitName, Admitted>,
     /// When the next [`SHEDDING_REFRESH`] is due.
     renews_at: Instant,
+    /// When the next [`REPORTED_PERIOD`] begins.
+    recounts_at: Instant,
     /// The views that have a suspension. Each entry is a stream and the position of the circuit in
     /// it. The end of a suspension has no event, so each tick marks these views again.
     suspended: HashSet<(StreamId, usize)>,
@@ -151,6 +155,7 @@ impl Feeds {
             strained: HashMap::new(),
             shedding: HashMap::new(),
             renews_at: now,
+            recounts_at: now,
             suspended: HashSet::new(),
             with_view: HashSet::new(),
             epoch: 0,
@@ -210,6 +215,7 @@ impl Feeds {
                 client,
                 sessions,
                 marks: Marks::all(circuits.len()),
+                reported: (Marks::none(circuits.len()), 0),
                 epoch: self.epoch,
                 has_defaults: wanted.iter().any(|wanted| wanted.has_any_view),
                 circuits,
@@ -549,10 +555,22 @@ impl Feeds {
         changes
     }
 
-    /// Notes the cap on all shares that a stream was just told.
-    pub(crate) fn on_max_share(&mut self, id: StreamId, max_share: f64) {
-        if let Some(watcher) = self.streams.get_mut(&id) {
-            watcher.max_share = max_share;
+    /// Lengthens the interval of regular reports if a stream's client uses many circuits, and notes
+    /// the cap on all shares that the stream is told.
+    pub(crate) fn adapt_pace(&mut self, id: StreamId, pace: &mut v1::Pace) {
+        let Some(watcher) = self.streams.get_mut(&id) else {
+            return;
+        };
+        watcher.max_share = pace.max_share;
+        let report_ms = pace::report_ms_for(watcher.reported.0.len().max(watcher.reported.1));
+        // A concurrency limit follows the demand, which regular reports state.
+        let watches = |name| {
+            self.circuits
+                .get(name)
+                .is_some_and(|feed| feed.streams.contains_key(&id))
+        };
+        if report_ms > pace.report_ms && !self.shedding.keys().any(watches) {
+            pace.report_ms = report_ms;
         }
     }
 
@@ -594,14 +612,17 @@ impl Feeds {
                 self.has_trouble |= feed.is_adaptive && self.reduced.has(name);
                 self.reduced.on_trouble(name, feed, &mut self.streams, now);
             }
-            let is_reduced = self.reduced.has(name);
+            let (is_reduced, is_resting) = (self.reduced.has(name), self.reduced.rests(name));
             // Find the client's newest stream for this circuit, and what its last view has told it.
             // `samples` has the share, and the factor by which failures are sampled more often.
-            let stream = feed.as_ref().and_then(|feed| {
-                let watched = |id| self.streams.get(id).zip(feed.streams.get(id));
-                ids.iter().rev().find_map(watched)
+            let watched = |id| Some((id, *feed.as_ref()?.streams.get(id)?));
+            let stream = ids.iter().rev().find_map(watched).and_then(|(id, index)| {
+                let watcher = self.streams.get_mut(id)?;
+                watcher.reported.0.insert(index);
+                Some((&*watcher, index))
             });
-            let known = stream.map(|(watcher, index)| watcher.circuits[*index].known);
+            let known = stream.map(|(watcher, index)| watcher.circuits[index].known);
+            let samples_nothing = known.is_some_and(|known| known.samples_nothing());
             let (samples, was_told_reduced) =
                 known.map_or((None, false), |known| (known.samples(), known.is_reduced));
             // The rest concerns only clients that sample: those of a large fleet or of an adaptive
@@ -652,19 +673,21 @@ impl Feeds {
             let reported = Reported {
                 calls: match of_stream {
                     _ if is_outdated => 0.0,
+                    _ if is_resting => item.summary.calls() as f64,
                     // Samples show too few calls now, so count all calls, rejected ones too.
                     _ if is_reduced || admitted.is_some_and(|admitted| admitted < 1.0) => {
                         self.shares.wanted_calls(item, now)
                     }
                     // The client has sampled nothing during reduced sampling. So its item sums up a
                     // long time, and says nothing about the current calls a second.
-                    _ if was_told_reduced && admitted.is_none() => 0.0,
+                    _ if samples_nothing => 0.0,
                     // The share is known, so the calls follow from the samples. Otherwise the
                     // item's own count of calls is used, within a bound.
                     Some((_, factor)) => sampling::estimated_calls(item, share, factor),
                     None => sampling::stated_calls(item, share),
                 },
                 has_samples: sampling::has_samples(item),
+                is_resting,
                 streams,
                 syncing: regular.filter(|_| stream.is_none()),
             };
@@ -679,6 +702,7 @@ impl Feeds {
             {
                 watcher.wake.wake_by_ref();
             }
+            let is_small = feed.as_ref().is_some_and(|feed| !feed.is_large);
             if let Some(feed) = feed.filter(|_| has_changed) {
                 on_new_load(feed, name, &self.shares, &mut self.streams);
             }
@@ -693,6 +717,8 @@ impl Feeds {
                 // A client can count quick failures in a row as samples. During reduced sampling
                 // they must not count for the run, because the successes between them are unknown.
                 reduced_sampling::unsample_burst(item);
+            } else if samples_nothing && is_small {
+                reduced_sampling::sample_after_rest(item, (!is_resting).then(|| current_share(&self.shares)));
             }
         }
         // The response tells the client `max_share`. Its streams also note the session of the
@@ -745,9 +771,19 @@ impl Feeds {
                 *told != Admitted::ALL
             });
         }
+        if now >= self.recounts_at {
+            self.recounts_at = now + REPORTED_PERIOD;
+            for Watcher { reported, .. } in self.streams.values_mut() {
+                reported.1 = reported.0.clear();
+            }
+        }
         self.clients.expire(keep, now);
+        let rests = |name: &_| self.reduced.rests(name);
         // `counts().syncing` is the number of this node's clients without a stream.
-        for name in self.shares.tick(self.counts().syncing, keep, is_stalled, now) {
+        for name in self
+            .shares
+            .tick(self.counts().syncing, keep, is_stalled, rests, now)
+        {
             if let Some(feed) = self.circuits.get_mut(&name) {
                 on_new_load(feed, &name, &self.shares, &mut self.streams);
             }

@@ -47,6 +47,11 @@ const REDUCED_REPORTS: Budget = Budget {
     per_second: 12,
     ..REGULAR_REPORTS
 };
+/// The circuits per second that the regular reports of one process should have. A process that uses
+/// more circuits reports less often, so that its cost follows its calls and not its circuits.
+const REPORTED_CIRCUITS: u32 = 200;
+/// The longest interval of regular reports that [`REPORTED_CIRCUITS`] causes.
+pub(crate) const MAX_CIRCUITS_INTERVAL: Duration = Duration::from_secs(5);
 /// The budget for the heartbeats of streams.
 const HEARTBEATS: Budget = Budget {
     per_second: 100,
@@ -268,6 +273,15 @@ impl Pace {
     /// The number of clients that get heartbeats.
     fn watchers(&self) -> usize {
         self.counts.watching.max(self.counts.streams / STREAMS_OF_CLIENT)
+    }
+}
+
+/// The interval of regular reports for a process that uses so many circuits, in milliseconds. 0: it
+/// needs no longer interval than other processes. Whole seconds keep the pace stable.
+pub(crate) fn report_ms_for(circuits: usize) -> u32 {
+    match (circuits as u64).div_ceil(REPORTED_CIRCUITS.into()) {
+        0 | 1 => 0,
+        seconds => 1000 * seconds.min(MAX_CIRCUITS_INTERVAL.as_secs()) as u32,
     }
 }
 

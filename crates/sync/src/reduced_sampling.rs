@@ -12,6 +12,14 @@
 //! An adaptive circuit also needs the durations of healthy calls. It therefore keeps a quarter of
 //! its samples, and a [rising latency](crate::latency) also restores its full rate.
 //!
+//! # Resting circuits
+//!
+//! A few processes can use so many adaptive circuits that the node's budget gives each only one
+//! sample per second. That is too little to find an outage quickly, and together too much for those
+//! processes. So these circuits *rest* while they are healthy: their clients sample nothing, and
+//! the node takes each regular report as one sample. A circuit that wakes then has the budget
+//! almost to itself.
+//!
 //! # Restoring the full rate
 //!
 //! Each client learns the new rate from a view on its stream. Sending a view to thousands of
@@ -20,16 +28,17 @@
 //! failures as all clients would. The other streams follow after 160 ms, unless the circuit has
 //! opened by then.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use brama_core::circuit::StateName;
 use brama_core::command::ReportItem;
+use brama_core::report::Outcome;
 use brama_core::{CircuitName, Summary};
 use brama_proto::v1;
-use brama_proto::view::MIN_SHARE;
+use brama_proto::view::{MIN_SHARE, calls_per_pick};
 
 use crate::feed::Feed;
 use crate::feeds::{FeedMap, StreamId};
@@ -65,7 +74,8 @@ const HEAD_START: u32 = 8;
 /// ending.
 #[derive(Debug, Default)]
 pub(crate) struct ReducedSampling {
-    circuits: HashSet<CircuitName>,
+    /// The value says whether the circuit rests.
+    circuits: HashMap<CircuitName, bool>,
     /// The number of streams of all circuits with reduced sampling together, as of the last tick.
     streams: usize,
     /// The number of adaptive ones among `circuits`, as of the last tick.
@@ -79,7 +89,11 @@ pub(crate) struct ReducedSampling {
 
 impl ReducedSampling {
     pub(crate) fn has(&self, name: &CircuitName) -> bool {
-        self.circuits.contains(name)
+        self.circuits.contains_key(name)
+    }
+
+    pub(crate) fn rests(&self, name: &CircuitName) -> bool {
+        self.circuits.get(name) == Some(&true)
     }
 
     /// Whether any circuit with reduced sampling is not adaptive, and so samples nothing.
@@ -111,15 +125,16 @@ impl ReducedSampling {
     ) {
         // `shares` has the measured traffic. An adaptive circuit gives up most of its samples, so
         // it must have enough of them to find an outage with fewer (`has_spare_samples`).
-        if is_allowed(name, feed, shares, now)
-            && (!feed.is_adaptive
-                || (shares.has_spare_samples(name, now) && shares.calls(name, now) >= 2.0 * ADAPTIVE_CALLS))
+        let has_enough =
+            || shares.has_spare_samples(name, now) && shares.calls(name, now) >= 2.0 * ADAPTIVE_CALLS;
+        let rests = may_rest(feed) && shares.is_crowded(name, 1.0);
+        if (rests || (is_allowed(name, feed, shares, now) && (!feed.is_adaptive || has_enough())))
             && feed.samples_until.is_none_or(|until| until <= now)
             && self.streams + feed.streams.len() <= MAX_STREAMS
             && !self.has(name)
             && is_healthy(replica, name)
         {
-            self.circuits.insert(name.clone());
+            self.circuits.insert(name.clone(), rests);
             self.streams += feed.streams.len();
             self.adaptive += usize::from(feed.is_adaptive);
             feed.mark(streams, Deliver::WithHeartbeat);
@@ -136,7 +151,7 @@ impl ReducedSampling {
         now: Instant,
     ) {
         feed.samples_until = Some(now + SAMPLING_TIME);
-        if !self.circuits.remove(name) {
+        if self.circuits.remove(name).is_none() {
             return;
         }
         // So few streams can all get the view at once, and need no head start.
@@ -169,12 +184,15 @@ impl ReducedSampling {
         now: Instant,
     ) {
         (self.streams, self.adaptive) = (0, 0);
-        self.circuits.retain(|name| {
+        self.circuits.retain(|name, rests| {
             let Some(feed) = feeds.get_mut(name) else {
                 return false;
             };
-            let stays =
-                is_allowed(name, feed, shares, now) && self.streams + feed.streams.len() <= MAX_STREAMS;
+            let qualifies = match rests {
+                true => may_rest(feed) && shares.is_crowded(name, 2.0),
+                false => is_allowed(name, feed, shares, now),
+            };
+            let stays = qualifies && self.streams + feed.streams.len() <= MAX_STREAMS;
             if stays {
                 self.streams += feed.streams.len();
                 self.adaptive += usize::from(feed.is_adaptive);
@@ -208,7 +226,12 @@ fn is_allowed(name: &CircuitName, feed: &Feed, shares: &Shares, now: Instant) ->
             && feed.latency.is_known()
             && shares.calls(name, now) >= ADAPTIVE_CALLS
     };
-    feed.can_reduce_sampling && (!feed.is_adaptive || shows_rise())
+    feed.can_reduce_sampling && feed.is_large && (!feed.is_adaptive || shows_rise())
+}
+
+/// A large fleet needs no rest, because its many processes share the cost of the samples.
+fn may_rest(feed: &Feed) -> bool {
+    feed.can_reduce_sampling && feed.is_adaptive && !feed.is_large
 }
 
 /// Whether the circuit is closed and has no recent failure. It must also have no run, no suspended
@@ -263,14 +286,38 @@ pub(crate) fn unsample_burst(item: &mut ReportItem) {
     }
 }
 
+/// Chooses the samples of an item whose client has sampled nothing, because the circuit rested.
+/// `share` is the circuit's share from now on, or `None` if it still rests.
+///
+/// While the circuit rests, one success stands for all successes of the item. After that, they are
+/// too old to end consecutive failures. The failures that wake a circuit count if its share is 1,
+/// so that a quiet circuit needs no more failures to open than without a rest.
+pub(crate) fn sample_after_rest(item: &mut ReportItem, share: Option<f64>) {
+    if item.permit.is_some() {
+        return;
+    }
+    let (successes, failures) = (item.summary.successes, item.summary.trailing_failures);
+    let (sampled, share) = match share {
+        None if successes > 0 => (Summary::of(Outcome::Success), (successes as f64).recip()),
+        Some(share) if share >= 1.0 => (Summary::of_failures(failures), share),
+        _ => (Summary::default(), 1.0),
+    };
+    let details = item.details.get_or_insert_default();
+    (details.consecutive, details.calls_per_pick) = (Some(sampled), calls_per_pick(share));
+}
+
 /// Changes the reporting part of a view for a circuit with reduced sampling: clients report each
 /// failure at once, and sample little or nothing.
 ///
 /// The share becomes tiny instead of 0. A client could take 0 to mean that sampling is off, and all
 /// its failures would then count for the run.
-pub(crate) fn reduce_samples(report: &mut v1::Reporting) {
-    // Only the view of an adaptive circuit has `load`.
-    let part = if report.load { ADAPTIVE_PART } else { 0.0 };
+pub(crate) fn reduce_samples(report: &mut v1::Reporting, is_large: bool) {
+    // Only the view of an adaptive circuit has `load`. In a small fleet, such a circuit rests.
+    let part = if report.load && is_large {
+        ADAPTIVE_PART
+    } else {
+        0.0
+    };
     report.share = report.share.map(|share| (part * share).max(MIN_SHARE));
     // Failures are sampled no more often than successes, and no burst counts as sampled.
     (report.failure_factor, report.burst_ms) = (1.0, 0);

@@ -34,8 +34,9 @@ const MAX_LUCK: f64 = 8.0;
 /// [`stated_calls`] counts at most this many samples of one item. An item with more samples sums up
 /// a long time, and says little about the current calls a second.
 const MAX_SAMPLES_OF_ITEM: u64 = 64;
-/// The samples a second that each circuit gets, however many circuits there are.
-const MIN_SAMPLES: f64 = 1.0;
+/// The samples per second that a circuit gets however many circuits there are, unless it
+/// [rests](crate::reduced_sampling#resting-circuits).
+pub(crate) const MIN_SAMPLES: f64 = 1.0;
 
 /// A moving average of a count a second, with exponential decay.
 #[derive(Clone, Copy, Debug)]
@@ -66,9 +67,18 @@ impl Rate {
         (self.value, self.at) = (self.at(now) + count / self.memory, now.max(self.at));
     }
 
+    /// Skips the decay until `now`.
+    pub(crate) fn hold(&mut self, now: Instant) {
+        self.at = now.max(self.at);
+    }
+
+    pub(crate) fn set(&mut self, rate: f64, now: Instant) {
+        (self.value, self.at) = (rate, now.max(self.at));
+    }
+
     /// Sets the average to `rate` if it is lower.
     pub(crate) fn raise_to(&mut self, rate: f64, now: Instant) {
-        (self.value, self.at) = (self.at(now).max(rate), now.max(self.at));
+        self.set(self.at(now).max(rate), now);
     }
 }
 

@@ -33,7 +33,8 @@ use brama_proto::view::{Sampling, wanted_samples};
 
 use crate::call_rate::{CallRate, MEMORY};
 use crate::clients::ClientId;
-use crate::sampling::{self, BUSY_SAMPLES, QUIET_SAMPLES, Rate};
+use crate::pace::MAX_CIRCUITS_INTERVAL;
+use crate::sampling::{self, BUSY_SAMPLES, MIN_SAMPLES, QUIET_SAMPLES, Rate};
 use crate::spread::Spread;
 use crate::{SAVING_STREAMS, SMALL_FLEET, TICK};
 
@@ -62,6 +63,8 @@ pub(crate) struct Shares {
     circuits: HashMap<CircuitName, Load>,
     /// The most samples a second that one busy circuit gets from the budget.
     busy_limit: f64,
+    /// The most samples per second that one quiet and one busy circuit would get if none rested.
+    limits_without_rest: [f64; 2],
     /// A cap on the shares of all circuits, which applies while the whole node gets too many
     /// samples. It is below 1 only with very many circuits.
     pub(crate) flood_share: f64,
@@ -80,6 +83,9 @@ struct Load {
     spread: Spread,
     /// When the first report came.
     since: Instant,
+    reported_at: Instant,
+    /// Whether the circuit had more calls than it wants samples at the last tick.
+    is_busy: bool,
     /// The current share.
     sampling: Sampling,
     /// The number of streams that watched the circuit at its last report.
@@ -99,6 +105,8 @@ pub(crate) struct Reported {
     /// calls.
     pub(crate) calls: f64,
     pub(crate) has_samples: bool,
+    /// Whether the circuit rests, so that the item has all calls since its client's last report.
+    pub(crate) is_resting: bool,
     /// The number of streams that watch the item's circuit.
     pub(crate) streams: usize,
     /// The client of the report, if it reports regularly and does not watch the circuit.
@@ -133,6 +141,7 @@ impl Shares {
         Self {
             circuits: HashMap::new(),
             busy_limit: BUSY_SAMPLES,
+            limits_without_rest: [QUIET_SAMPLES, BUSY_SAMPLES],
             flood_share: 1.0,
             spread: 1.0,
         }
@@ -152,6 +161,13 @@ impl Shares {
     pub(crate) fn has_spare_samples(&self, name: &CircuitName, now: Instant) -> bool {
         (self.circuits.get(name))
             .is_some_and(|load| load.samples.at(now) * load.spread.at(self.spread, now) >= SPARE_SAMPLES)
+    }
+
+    /// Whether so many circuits share this one's budget that each would get at most `factor` times
+    /// [`MIN_SAMPLES`].
+    pub(crate) fn is_crowded(&self, name: &CircuitName, factor: f64) -> bool {
+        (self.circuits.get(name))
+            .is_some_and(|load| self.limits_without_rest[usize::from(load.is_busy)] <= factor * MIN_SAMPLES)
     }
 
     /// The calls a second of a circuit.
@@ -208,6 +224,8 @@ impl Shares {
             samples: Rate::new(MEMORY, now),
             spread: Spread::new(now),
             since: now,
+            reported_at: now,
+            is_busy: false,
             sampling: Sampling::ALL,
             streams: 0,
             syncing: Vec::new(),
@@ -215,6 +233,16 @@ impl Shares {
             samples_in_tick: 0,
         });
         load.streams = item.streams;
+        let gap = now.saturating_duration_since(std::mem::replace(&mut load.reported_at, now));
+        if item.is_resting {
+            // Reports come less often than the moving average needs. So average the calls over the
+            // longest interval of reports instead.
+            let time = MAX_CIRCUITS_INTERVAL.max(gap).as_secs_f64();
+            load.calls.recent.hold(now);
+            let earlier = load.calls.recent.at(now) * (time - gap.as_secs_f64());
+            load.calls.recent.set((earlier + item.calls) / time, now);
+            return false;
+        }
         load.calls.recent.add(item.calls, now);
         load.samples.add(item.has_samples.into(), now);
         load.calls_in_tick += item.calls;
@@ -243,34 +271,50 @@ impl Shares {
     /// - `is_stalled` says that the cluster answers slowly or not at all. Clients then wait for
     ///   answers, and report fewer calls than they make. No share rises then, because higher shares
     ///   would flood this node when it recovers.
+    /// - A circuit that `rests` takes nothing from the budgets. Its share is the one that it gets
+    ///   when it wakes.
     pub(crate) fn tick(
         &mut self,
         syncing: usize,
         keep: Duration,
         is_stalled: bool,
+        rests: impl Fn(&CircuitName) -> bool,
         now: Instant,
     ) -> Vec<CircuitName> {
-        let (mut quiet, mut busy) = (Vec::new(), Vec::new());
-        for load in self.circuits.values() {
+        // The samples per second that the quiet and the busy circuits want.
+        let (mut all, mut awake) = ([Vec::new(), Vec::new()], [Vec::new(), Vec::new()]);
+        for (name, load) in &mut self.circuits {
+            let is_resting = rests(name);
+            if is_resting && now < load.reported_at + 2 * MAX_CIRCUITS_INTERVAL {
+                load.calls.recent.hold(now);
+            }
             let spread = load.spread.at(self.spread, now);
-            match (
+            let (calls, wanted) = (
                 load.calls.recent.at(now) * spread,
                 load.wanted_samples(syncing, spread),
-            ) {
-                (calls, wanted) if calls <= wanted => quiet.push(calls),
-                (_, wanted) => busy.push(wanted),
+            );
+            load.is_busy = calls > wanted;
+            all[usize::from(load.is_busy)].push(calls.min(wanted));
+            if !is_resting {
+                awake[usize::from(load.is_busy)].push(calls.min(wanted));
             }
         }
         // Divide each budget. The result is the most samples a second that one circuit gets. A
         // circuit that wants less gets all that it wants, and the others divide the rest equally.
-        let quiet_limit = sampling::fair_limit(quiet, QUIET_SAMPLES);
-        let busy_limit = sampling::fair_limit(busy, BUSY_SAMPLES);
+        let divide = |[quiet, busy]: [Vec<f64>; 2]| {
+            [
+                sampling::fair_limit(quiet, QUIET_SAMPLES),
+                sampling::fair_limit(busy, BUSY_SAMPLES),
+            ]
+        };
+        let limits = divide(awake);
+        self.limits_without_rest = divide(all);
         let (mut changed, mut rates) = (Vec::new(), Vec::new());
         self.circuits.retain(|name, load| {
             let spread = load.spread.at(self.spread, now);
             let wanted = load.wanted_samples(syncing, spread);
-            let is_quiet = load.calls.recent.at(now) * spread <= wanted;
-            let samples = wanted.min(if is_quiet { quiet_limit } else { busy_limit });
+            let is_resting = rests(name);
+            let samples = wanted.min(limits[usize::from(load.is_busy)]);
             if is_stalled && load.sampling.share < 1.0 {
                 // Assume at least the calls for which the current share is right.
                 load.calls
@@ -289,14 +333,16 @@ impl Shares {
             };
             // `update` sets the share to `samples / estimate`, unless the change is so small that
             // it may be noise.
-            if load.sampling.update(estimate, samples) || load.syncing.len() != clients {
+            if (load.sampling.update(estimate, samples) && !is_resting) || load.syncing.len() != clients {
                 changed.push(name.clone());
             }
             (load.calls_in_tick, load.samples_in_tick) = (0.0, 0);
-            rates.push((calls * spread, load.sampling.share));
+            if !is_resting {
+                rates.push((calls * spread, load.sampling.share));
+            }
             calls >= MIN_RATE || !load.syncing.is_empty()
         });
-        (self.busy_limit, self.flood_share) = (busy_limit, sampling::flood_share(&rates));
+        (self.busy_limit, self.flood_share) = (limits[1], sampling::flood_share(&rates));
         changed
     }
 }
@@ -316,6 +362,7 @@ mod tests {
         Reported {
             calls,
             has_samples: true,
+            is_resting: false,
             streams: 12,
             syncing: None,
         }
@@ -331,11 +378,11 @@ mod tests {
             for busy in 1..=200 {
                 shares.count(&name(busy), &sampled(2500.0), now);
             }
-            shares.tick(0, TICK, false, now);
+            shares.tick(0, TICK, false, |_| false, now);
             assert_eq!((shares.sampling(&name(0)).share, shares.flood_share), (1.0, 1.0));
         }
         assert!(shares.sampling(&name(1)).share < 0.001);
-        shares.tick(0, TICK, false, now + Duration::from_secs(60));
+        shares.tick(0, TICK, false, |_| false, now + Duration::from_secs(60));
         assert!(shares.circuits.is_empty());
     }
 
@@ -359,7 +406,7 @@ mod tests {
                     samples += f64::from(tick >= 120);
                 }
             }
-            shares.tick(0, TICK, false, now);
+            shares.tick(0, TICK, false, |_| false, now);
         }
         samples
     }
@@ -396,7 +443,7 @@ mod tests {
                 now,
             );
             shares.count_spread(&item, || Some(totals), now);
-            shares.tick(0, TICK, false, now);
+            shares.tick(0, TICK, false, |_| false, now);
         }
         4.0 * calls * shares.sampling(&name(0)).share
     }

@@ -113,8 +113,8 @@ impl<S: LocalState> FleetLogic<S> {
         if !(is_new || (stream.more && !more) || now >= stream.heartbeat_at) {
             return Err(if more { now } else { stream.heartbeat_at });
         }
-        let pace = self.pace.lock().of_stream(stream.options.heartbeat_ms, now);
-        self.feeds.lock().on_max_share(stream.id, pace.max_share);
+        let mut pace = self.pace.lock().of_stream(stream.options.heartbeat_ms, now);
+        self.feeds.lock().adapt_pace(stream.id, &mut pace);
         stream.heartbeat_at =
             self.next_heartbeat(Duration::from_millis(pace.heartbeat_ms.into()), random, now);
         (stream.has_quorum, stream.more) = (changes.has_quorum, more);

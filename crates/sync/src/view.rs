@@ -80,8 +80,7 @@ pub(crate) struct View {
     pub(crate) is_adaptive: bool,
     /// Whether clients must judge streamed calls by their ends.
     pub(crate) streams_break: bool,
-    /// Whether the circuit can have reduced sampling, judging by its policy and by the number of
-    /// its clients.
+    /// Whether the circuit can have reduced sampling, judging by its policy.
     pub(crate) can_reduce_sampling: bool,
     /// Whether the circuit has reduced sampling.
     is_reduced: bool,
@@ -171,6 +170,14 @@ impl Known {
     /// The `share` and the `failure_factor` of the client.
     pub(crate) fn samples(&self) -> Option<(f64, f64)> {
         self.samples.map(|(share, factor)| (share.into(), factor.into()))
+    }
+
+    /// Whether the client samples none of its calls, because of reduced sampling.
+    pub(crate) fn samples_nothing(&self) -> bool {
+        self.is_reduced
+            && self
+                .samples
+                .is_some_and(|(share, _)| share <= view::MIN_SHARE as f32)
     }
 
     pub(crate) fn has(&self, view: &View) -> bool {
@@ -316,10 +323,10 @@ pub(crate) fn build(
             call_window::relax(&mut message, machine, name);
         }
         let only_samples = context.is_large && has_only_samples(&message);
-        let can_reduce_sampling = context.is_large && reduced_sampling::is_possible(&message);
+        let can_reduce_sampling = reduced_sampling::is_possible(&message);
         let is_reduced = context.is_reduced && can_reduce_sampling;
         if let Some(report) = message.report.as_mut().filter(|_| is_reduced) {
-            reduced_sampling::reduce_samples(report);
+            reduced_sampling::reduce_samples(report, context.is_large);
         }
         // Exemptions and divisions change the view's `limit`, so they need one.
         let limited = message.limit.and_then(|_| machine.health(name));

@@ -46,6 +46,8 @@ pub(crate) struct Watcher {
     pub(crate) circuits: Box<[Watched]>,
     /// The circuits whose views may have changed.
     pub(crate) marks: Marks,
+    /// The circuits that the client has reported in this period, and their number in the last one.
+    pub(crate) reported: (Marks, usize),
     /// The node counts the changes that concern all circuits, such as a new default policy. This is
     /// that count when the stream last took its marks. If the node's count differs, all circuits of
     /// the stream count as marked.
@@ -88,7 +90,23 @@ impl Marks {
         Self((0..count).step_by(64).map(word).collect())
     }
 
-    fn insert(&mut self, index: usize) {
+    /// An empty set for the indexes below `count`.
+    pub(crate) fn none(count: usize) -> Self {
+        Self(vec![0; count.div_ceil(64)].into())
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.iter().map(|word| word.count_ones() as usize).sum()
+    }
+
+    /// Empties the set, and returns how many indexes it had.
+    pub(crate) fn clear(&mut self) -> usize {
+        let len = self.len();
+        self.0.fill(0);
+        len
+    }
+
+    pub(crate) fn insert(&mut self, index: usize) {
         self.0[index / 64] |= 1 << (index % 64);
     }
 

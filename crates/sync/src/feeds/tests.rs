@@ -12,8 +12,9 @@
 //!   for no samples, which its views show as the tiny share [`MIN_SHARE`]. A failure restores full
 //!   sampling for ten seconds.
 //!
-//! [`crowds`] uses the same helpers for circuits with many clients.
+//! [`many_clients`] and [`many_circuits`] use the same helpers.
 
+mod many_circuits;
 mod many_clients;
 
 use brama_core::command::{Register, SessionStamp};
