@@ -6,6 +6,7 @@
 
 mod append_timeout;
 pub(crate) mod forwarded_requests;
+mod heartbeat_stream;
 pub(crate) mod history_service;
 pub(crate) mod peer_service;
 pub(crate) mod peer_verification;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryFutureExt};
 use openraft::errors::{NetworkError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
@@ -17,6 +17,7 @@ use openraft::raft::{
     AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
     VoteResponse,
 };
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -24,6 +25,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use brama_proto::internal as pb;
 
 use super::append_timeout::{self, AppendTimeout, PendingRequests};
+use super::heartbeat_stream::HeartbeatStream;
 use super::revocable::revocable;
 use crate::consensus::quorum::Quorum;
 use crate::consistency::log_loss::AcknowledgedIndexes;
@@ -62,6 +64,7 @@ impl Network {
             member: member.clone(),
             kind,
             timeout: AppendTimeout::new(append_timeout::SHORTEST),
+            heartbeats: Mutex::default(),
             peers: self.peers.clone(),
             acknowledged: self.acknowledged.clone(),
             quorum: self.quorum.clone(),
@@ -94,6 +97,7 @@ pub(crate) struct Connection {
     member: Member,
     kind: ChannelKind,
     timeout: AppendTimeout,
+    heartbeats: Mutex<Option<HeartbeatStream>>,
     peers: Peers,
     acknowledged: AcknowledgedIndexes,
     quorum: Quorum,
@@ -128,6 +132,25 @@ impl Connection {
         self.peers
             .client(self.id, &self.member, kind)
             .map_err(|error| Unreachable::new(&error).into())
+    }
+
+    /// Sends one heartbeat. openraft sends no other one to that node until this has ended.
+    async fn heartbeat(
+        &self,
+        request: AppendRequest,
+        timeout: Duration,
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
+        self.record_acknowledged(&request);
+        let request = append_to_pb(request, self.quorum.leader_has_it(), self.acknowledged.to_pb());
+        let idle = self.heartbeats.lock().take();
+        let sent = HeartbeatStream::send(idle, self.client(self.kind)?, request);
+        let answered = self.round_trip(timeout, sent.map_ok(tonic::Response::new)).await;
+        (self.peers.log).reachability(self.id, &self.member, answered.as_ref().err());
+        let (response, stream) = answered?;
+        let result = append_result_from_pb(response).map_err(|error| malformed(&error))?;
+        self.log_lost_entries(&result);
+        *self.heartbeats.lock() = result.is_ok().then_some(stream);
+        Ok(result)
     }
 
     /// Records what the member has acknowledged. A heartbeat of the leader contains that entry, and
@@ -204,15 +227,6 @@ fn malformed(error: &(impl std::error::Error + 'static)) -> RpcError {
     NetworkError::new(error).into()
 }
 
-/// Ends the responses to a heartbeat at `deadline`. openraft waits for their end without a limit,
-/// and sends no other heartbeat to that node meanwhile.
-fn until<S: Stream + Unpin>(deadline: Instant, responses: S) -> impl Stream<Item = S::Item> {
-    futures::stream::unfold(responses, move |mut responses| async move {
-        let response = tokio::time::timeout_at(deadline, responses.next()).await.ok()??;
-        Some((response, responses))
-    })
-}
-
 impl NetStreamAppend<TypeConfig> for Connection {
     fn stream_append<'s, S>(
         &'s mut self,
@@ -229,15 +243,16 @@ impl NetStreamAppend<TypeConfig> for Connection {
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(futures::stream::empty()) as BoxStream<'s, _>);
             };
-            let began = Instant::now();
+            let patience = self.patience(option.hard_ttl());
+            if self.kind == ChannelKind::Heartbeat {
+                let result = self.heartbeat(first, patience).await?;
+                return Ok(Box::pin(futures::stream::iter([Ok(result)])) as BoxStream<'s, _>);
+            }
             // When the next entries were purged, openraft repeats a request without entries, and
             // does not notice that the follower has received a snapshot meanwhile. It does when the
             // stream ends. (The first request is always sent: it may ask for the follower's
             // position.)
             let log = self.log.clone();
-            if self.kind == ChannelKind::Heartbeat {
-                self.record_acknowledged(&first);
-            }
             let input = input.take_while(move |request| {
                 let is_left_behind = request.entries.is_empty() && request.prev_log_id < log.purged();
                 futures::future::ready(!is_left_behind)
@@ -251,13 +266,12 @@ impl NetStreamAppend<TypeConfig> for Connection {
             let (input, end_on_drop) = revocable(input);
             let mut client = self.client(self.kind)?;
             let quorum = self.quorum.clone();
-            // Sent once per stream. Each heartbeat has its own stream.
+            // Sent once per stream, and with each heartbeat.
             let mut acknowledged = self.acknowledged.to_pb();
             let requests = input.map(move |request| {
                 append_to_pb(request, quorum.leader_has_it(), std::mem::take(&mut acknowledged))
             });
             // On a slow link, the new stream waits behind the data of the one that has timed out.
-            let patience = self.patience(option.hard_ttl());
             let timeout = self.timeout.raised().unwrap_or(patience);
             let opened = self.round_trip(timeout, client.append(requests)).await;
             self.peers
@@ -280,9 +294,6 @@ impl NetStreamAppend<TypeConfig> for Connection {
             let results = results.inspect(move |_| {
                 let _owned_by_results = &end_on_drop;
             });
-            if this.kind == ChannelKind::Heartbeat {
-                return Ok(Box::pin(until(began + patience, results)) as BoxStream<'s, _>);
-            }
             Ok(Box::pin(results) as BoxStream<'s, _>)
         })
     }

@@ -1,11 +1,15 @@
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
+
 use brama_core::command::ClusterId;
 use openraft::EntryPayload;
 use openraft::vote::RaftLeaderId as _;
+use prost::Message as _;
 use tokio::net::TcpListener;
 use tonic::codegen::http;
 
 use super::*;
 use crate::environment::System;
+use crate::network::convert::append_result_to_pb;
 use crate::storage::log_store::{self, LogStore};
 use crate::storage::threads::SystemThreads;
 use crate::types::{Entry, Incarnation, LeaderId, Payload, log_id_from_pair};
@@ -120,15 +124,83 @@ async fn a_stream_without_progress_fails_and_the_next_one_has_a_new_connection()
     .await;
 }
 
+/// A follower that numbers its streams from 1, and answers each heartbeat with that number as its
+/// last log index. `delay` gives the time for each heartbeat, or `None` to end its stream instead.
+async fn count_streams(listener: TcpListener, delay: impl Fn(u32) -> Option<Duration> + Send + Sync) {
+    let (socket, _) = listener.accept().await.unwrap();
+    let mut connection = h2::server::handshake(socket).await.unwrap();
+    let heartbeats = AtomicU32::new(0);
+    let streams = futures::stream::poll_fn(|cx| connection.poll_accept(cx));
+    let serve = streams
+        .enumerate()
+        .for_each_concurrent(None, async |(earlier, accepted)| {
+            let (request, mut respond) = accepted.unwrap();
+            let mut requests = request.into_body();
+            let mut responses = respond.send_response(http::Response::new(()), false).unwrap();
+            let matched = Ok(Some(log_id_from_pair(1, earlier as u64 + 1)));
+            let message = append_result_to_pb(matched).encode_to_vec();
+            let frame = [&[0, 0, 0, 0, message.len() as u8], &message[..]].concat();
+            while let Some(Ok(data)) = requests.data().await
+                && !data.is_empty()
+                && let Some(delay) = delay(heartbeats.fetch_add(1, Relaxed))
+            {
+                tokio::time::sleep(delay).await;
+                let _ = responses.send_data(frame.clone().into(), false);
+            }
+        });
+    serve.await;
+}
+
+/// Sends a heartbeat to [`count_streams`]. Returns the number of the stream that has answered it.
+async fn heartbeat(connection: &mut Connection, interval: Duration) -> Option<u64> {
+    connection.kind = ChannelKind::Heartbeat;
+    let (_sender, requests) = open_requests(Vec::new());
+    let responses = connection.stream_append(requests, RPCOption::new(interval)).await;
+    let responses: Vec<_> = responses.ok()?.collect().await;
+    let [Ok(Ok(Some(matched)))] = responses[..] else {
+        panic!("expected one success: {responses:?}");
+    };
+    Some(matched.index)
+}
+
 #[tokio::test]
-async fn a_heartbeat_without_a_response_ends_after_its_interval() {
-    with_connection(never_respond, async |mut connection| {
-        connection.kind = ChannelKind::Heartbeat;
-        connection.timeout = AppendTimeout::new(2 * PATIENCE);
-        let (_sender, requests) = open_requests(Vec::new());
-        let responses = connection.stream_append(requests, RPCOption::new(Duration::from_secs(2)));
-        let responses = responses.await.unwrap().count();
-        assert_eq!(tokio::time::timeout(PATIENCE, responses).await, Ok(0));
+async fn heartbeats_share_a_stream_for_a_second() {
+    let follower = |listener| count_streams(listener, |_| Some(Duration::ZERO));
+    with_connection(follower, async |mut connection| {
+        let (began, mut stream) = (Instant::now(), 0);
+        for _ in 0..20 {
+            stream = heartbeat(&mut connection, PATIENCE).await.unwrap();
+        }
+        assert!(stream <= 1 + began.elapsed().as_secs(), "{stream} streams");
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        assert_eq!(heartbeat(&mut connection, PATIENCE).await, Some(stream + 1));
     })
+    .await;
+}
+
+#[tokio::test]
+async fn a_late_response_does_not_answer_the_next_heartbeat() {
+    let delay = |number| Some(Duration::from_millis(if number == 1 { 1500 } else { 0 }));
+    with_connection(
+        move |listener| count_streams(listener, delay),
+        async |mut connection| {
+            assert_eq!(heartbeat(&mut connection, PATIENCE).await, Some(1));
+            assert_eq!(heartbeat(&mut connection, Duration::from_millis(500)).await, None);
+            assert!(heartbeat(&mut connection, PATIENCE).await >= Some(2));
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn a_heartbeat_is_repeated_if_the_follower_has_ended_its_stream() {
+    let delay = |number| (number != 1).then_some(Duration::ZERO);
+    with_connection(
+        move |listener| count_streams(listener, delay),
+        async |mut connection| {
+            assert_eq!(heartbeat(&mut connection, PATIENCE).await, Some(1));
+            assert_eq!(heartbeat(&mut connection, PATIENCE).await, Some(2));
+        },
+    )
     .await;
 }
