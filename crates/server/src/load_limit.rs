@@ -28,8 +28,9 @@ const MIN: f64 = 64.0;
 /// As many commands may wait for the leader.
 const MAX: f64 = 16_384.0;
 /// An overloaded node aims at this duration of calls, in microseconds, even if they took much less
-/// before.
-const MIN_TARGET: f64 = 30_000.0;
+/// before. It is far below the callers' timeouts. A lower value would refuse callers that are only
+/// numerous: 1,000 calls in flight take 100 ms on a small machine, and get no slower.
+const MIN_TARGET: f64 = 120_000.0;
 /// An overloaded node lets calls take this many times as long as they took without much load.
 const MAX_FACTOR: f64 = 3.0;
 /// A node is overloaded if calls take this many times the duration at which it then aims. So a
@@ -250,22 +251,25 @@ mod tests {
         let mut node = Node::new(2000);
         assert_eq!(node.run(20, 10), MAX as u64, "there is no load");
         assert_eq!(
-            node.run(800, 50),
+            node.run(3200, 50),
             MAX as u64,
-            "calls take 40 ms, and get no slower"
+            "calls take 160 ms, and get no slower"
         );
         for _ in 0..50 {
             let allowed = node.run(10_000, 5);
-            assert!((600..=750).contains(&allowed), "{allowed} calls take 30 to 38 ms");
+            assert!(
+                (2400..=3000).contains(&allowed),
+                "{allowed} calls take 120 to 150 ms"
+            );
         }
         assert_eq!(node.run(20, 50), MAX as u64, "the load is gone");
 
-        assert!(node.run(10_000, 5) <= 750);
+        assert!(node.run(10_000, 5) <= 3000);
         node.now += 60_000_000;
         assert_eq!(node.run(1, 1), MAX as u64, "the first call after a pause");
 
         let mut started_under_load = Node::new(2000);
-        assert!(started_under_load.run(10_000, 5) <= 750);
+        assert!(started_under_load.run(10_000, 5) <= 3000);
     }
 
     #[test]
