@@ -7,16 +7,20 @@ use std::time::Duration;
 use brama_client::{CallError, Circuit, Client, Policy};
 use clap::{Args, ValueEnum};
 use failsafe::backoff;
-use failsafe::failure_policy::consecutive_failures;
+use failsafe::failure_policy::{ConsecutiveFailures, consecutive_failures};
 use nix::time::{ClockId, clock_gettime};
 
 const BATCH: u32 = 10_000;
+const TIMEOUT: Duration = Duration::from_secs(10);
 const HOUR: Duration = Duration::from_secs(3600);
+
+type Peer = failsafe::StateMachine<ConsecutiveFailures<backoff::Constant>, ()>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Case {
     Success,
     Adaptive,
+    Timeout,
     Failure,
     Rejection,
 }
@@ -38,7 +42,7 @@ impl Row {
         let builder = Client::builder().endpoints(endpoints.split(','));
         let client = builder.timeout(Duration::from_secs(60)).connect().await?;
         let attempts = match self.case {
-            Case::Success | Case::Adaptive => 5,
+            Case::Success | Case::Adaptive | Case::Timeout => 5,
             Case::Failure => u32::MAX - 1,
             Case::Rejection => 1,
         };
@@ -46,7 +50,7 @@ impl Row {
         for number in 0..self.circuits {
             let circuit = client.circuit(format!("c{number}"));
             let policy = match self.case {
-                Case::Adaptive => Policy::new().adaptive(true),
+                Case::Adaptive | Case::Timeout => Policy::new().adaptive(true),
                 _ => Policy::new().max_attempts(attempts).expiry(HOUR),
             };
             circuit.register(policy).await?;
@@ -54,7 +58,7 @@ impl Row {
             ours.push(circuit);
             let policy = consecutive_failures(attempts, backoff::constant(HOUR));
             let peer = failsafe::Config::new().failure_policy(policy).build();
-            self.call_peer(&peer);
+            self.call_peer(&peer).await;
             theirs.push(peer);
         }
         // New circuits get their stream.
@@ -66,7 +70,9 @@ impl Row {
                 .await?;
             client.flush().await?;
             let between = processor_seconds()?;
-            let made_by_peer = self.repeat(&theirs, async |peer| self.call_peer(peer)).await?;
+            let made_by_peer = self
+                .repeat(&theirs, async |peer| self.call_peer(peer).await)
+                .await?;
             let peer = (processor_seconds()? - between) / made_by_peer;
             println!("{} {}", (between - began) / made * 1e9, peer * 1e9);
         }
@@ -75,7 +81,7 @@ impl Row {
 
     fn work(&self) -> Result<(), &'static str> {
         black_box(match self.case {
-            Case::Success | Case::Adaptive => Ok(()),
+            Case::Success | Case::Adaptive | Case::Timeout => Ok(()),
             Case::Failure | Case::Rejection => Err("connection to db-7.internal:5432 was refused"),
         })
     }
@@ -83,16 +89,26 @@ impl Row {
     /// Returns whether the call was admitted.
     async fn call(&self, circuit: &Circuit) -> bool {
         let work = ready(self.work());
-        if self.case == Case::Adaptive {
-            circuit.call_within(Duration::from_secs(10), work).await.is_ok()
+        if self.case == Case::Timeout {
+            circuit.call_within(TIMEOUT, work).await.is_ok()
         } else {
             matches!(circuit.call(work).await, Ok(()) | Err(CallError::Inner(_)))
         }
     }
 
     /// Returns whether the call was admitted.
-    fn call_peer(&self, peer: &impl failsafe::CircuitBreaker) -> bool {
-        !matches!(peer.call(|| self.work()), Err(failsafe::Error::Rejected))
+    async fn call_peer(&self, peer: &Peer) -> bool {
+        if self.case == Case::Timeout {
+            // These are the steps of failsafe's `call` for futures.
+            let is_admitted = peer.is_call_permitted();
+            match tokio::time::timeout(TIMEOUT, ready(self.work())).await {
+                Ok(Ok(())) => peer.on_success(),
+                _ => peer.on_error(),
+            }
+            return is_admitted;
+        }
+        let result = failsafe::CircuitBreaker::call(peer, || self.work());
+        !matches!(result, Err(failsafe::Error::Rejected))
     }
 
     /// Calls the breakers in turn for the time of a round. Returns the number of calls.

@@ -272,6 +272,12 @@ impl Gate {
         self.reporting.load
     }
 
+    /// Whether calls of the fast path must let inner calls share their slots, in case a limit
+    /// begins while they run. Measured calls always do, and so show whether the circuit nests.
+    pub(crate) fn marks_fast_calls(&self) -> bool {
+        self.has_slots() && self.load.has_nested
+    }
+
     pub(crate) fn sampler(&self) -> Sampler {
         self.sampler
     }

@@ -19,6 +19,8 @@ const MAX_CALL: Duration = Duration::from_secs(600);
 const QUICK: Duration = Duration::from_micros(100);
 /// After so many quick calls in a row, calls are not measured until the next report.
 const QUICK_CALLS: u32 = 256;
+/// After that report, so many are enough to confirm that calls are still quick.
+const CONFIRMING_CALLS: u32 = 8;
 
 #[derive(Debug, Default)]
 pub(super) struct LoadMeter {
@@ -27,8 +29,10 @@ pub(super) struct LoadMeter {
     period: u32,
     period_began_at: Option<Instant>,
     began_at: Option<Instant>,
-    /// The quick calls in a row since the last report, up to [`QUICK_CALLS`].
+    /// The quick calls in a row, up to [`QUICK_CALLS`].
     quick: u32,
+    /// Whether a call has ever run inside another one of this circuit.
+    pub(super) has_nested: bool,
     success: Duration,
     /// The timeout of the last call whose timeout the client has known.
     time_limit: Option<Duration>,
@@ -106,7 +110,11 @@ impl LoadMeter {
     /// Returns the load for a report. From then on, calls are measured again.
     pub(super) fn report(&mut self, now: Instant) -> Load {
         self.advance_periods(MAX_CALL, now);
-        self.quick = 0;
+        self.quick = if self.needs_calls() {
+            0
+        } else {
+            QUICK_CALLS - CONFIRMING_CALLS
+        };
         let timeout = self.time_limit.unwrap_or(self.timed_out_after);
         Load {
             running: self.running(),

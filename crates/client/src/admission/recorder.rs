@@ -131,9 +131,12 @@ impl Gate {
             is_unsampled: has_share,
             ..outcomes
         };
-        self.append(generation, outcomes.clone(), rule, now);
+        let is_own_failure = is_current && kind == Kind::Failure && !self.spares(&outcomes);
+        let own_failure = is_own_failure.then(|| (outcomes.class.clone(), outcomes.reason.clone()));
+        let summary = outcomes.summary;
+        self.append(generation, outcomes, rule, now);
         if is_sampled {
-            self.pending.mark_sampled(generation, &outcomes.summary);
+            self.pending.mark_sampled(generation, &summary);
             self.announce(Urgency::Early);
         }
         self.count_in_window();
@@ -142,8 +145,8 @@ impl Gate {
             self.announce(Urgency::AtOnce);
         }
         self.follow_streak(call, kind);
-        if is_current && kind == Kind::Failure && !self.spares(&outcomes) {
-            self.count_own_failure(outcomes, has_share && !is_sampled, now);
+        if let Some((class, reason)) = own_failure {
+            self.count_own_failure(class.as_ref(), reason, has_share && !is_sampled, now);
         }
     }
 

@@ -206,6 +206,7 @@ impl Gate {
     pub(super) fn give_slot(&mut self, call: Ticket, inside: Inside, now: Instant) -> Ticket {
         let counts = !call.permit.counts_only_in_totals();
         self.unanswered.add_running(counts.into());
+        self.load.has_nested |= inside != Inside::Nothing;
         let is_measured = self.reporting.load && counts;
         let slot = is_measured.then(|| match inside {
             Inside::Nothing => Slot::Own(self.load.begin(now)),

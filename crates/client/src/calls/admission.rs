@@ -118,7 +118,7 @@ impl Circuit {
     }
 
     #[inline(always)]
-    fn permit_if_closed(&self) -> Option<Permit<'_>> {
+    pub(super) fn permit_if_closed(&self) -> Option<Permit<'_>> {
         let cached = &self.used()?.0;
         Some(Permit::new(cached, cached.admit_if_closed()?))
     }

@@ -27,13 +27,17 @@ impl Circuit {
     /// # Errors
     /// [`CallError::Inner`] if the call was made and failed. After every other error it was not
     /// made.
-    pub async fn call<T, E>(&self, work: impl Future<Output = Result<T, E>>) -> Result<T, CallError<E>>
+    // An `async fn` around `call_and_complete` would move the work and the result once more.
+    #[inline]
+    pub fn call<T, E>(
+        &self,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> impl Future<Output = Result<T, CallError<E>>>
     where
         T: Debug,
         E: Display + Debug,
     {
         self.call_and_complete(None, work, |result| unseen::ending_of(result.as_ref()))
-            .await
     }
 
     /// As [`Circuit::call`], with a closure that decides what the result means for the circuit.
@@ -68,6 +72,7 @@ impl Circuit {
     }
 
     /// `limit`: the time after which `work` ends itself, if the client knows it.
+    #[inline]
     pub(crate) async fn call_and_complete<T, E>(
         &self,
         limit: Option<Duration>,
@@ -75,7 +80,11 @@ impl Circuit {
         ending: impl FnOnce(&Result<T, E>) -> Ending,
     ) -> Result<T, CallError<E>> {
         let guarded = async {
-            let mut permit = self.try_acquire_within(limit).await.map_err(CallError::widen)?;
+            // Without a second future, the permit of a closed circuit stays in registers.
+            let mut permit = match self.permit_if_closed() {
+                Some(permit) => permit,
+                None => self.try_acquire_within(limit).await.map_err(CallError::widen)?,
+            };
             let result = Running::new(&mut permit).run(pin!(work)).await;
             let ending = unseen::check::<T>(&mut permit, ending(&result));
             permit.end(ending);

@@ -70,7 +70,8 @@ impl<'a> Permit<'a> {
         }
     }
 
-    #[inline]
+    // If this is not inlined, each success is copied as if it had a failure's size.
+    #[inline(always)]
     pub(crate) fn end(self, ending: Ending) {
         if matches!(ending, Ending::Success) {
             return self.success();

@@ -7,12 +7,12 @@ use std::fmt::{Debug, Display};
 use crate::calls::running::Admitted;
 use crate::outcome::classified::Classified;
 use crate::outcome::ending::Ending;
-use crate::outcome::facts;
+use crate::outcome::failure::Failure;
 use crate::session::cache::CachedCircuit;
 
 /// How a call ends that has returned a `T`. An opened stream is a success, and a query that has not
 /// run is none. Warns once for each such type. The compiler removes the check for all other types.
-#[inline]
+#[inline(always)]
 pub(crate) fn check<T>(permit: &mut impl Admitted, ending: Ending) -> Ending {
     let name = type_name::<T>();
     let is_stream = name.starts_with("core::pin::Pin<alloc::boxed::Box<dyn futures_core::stream::Stream")
@@ -43,20 +43,22 @@ pub(crate) fn check<T>(permit: &mut impl Admitted, ending: Ending) -> Ending {
 }
 
 /// How a call without a classifier ends. Generic code can read a value only through `Debug`.
-#[inline]
+#[inline(always)]
 pub(crate) fn ending_of<T: Debug, E: Display + Debug>(result: Result<&T, &E>) -> Ending {
     match result {
         #[cfg(feature = "tower")]
         Ok(value) => crate::calls::classified::ending_of_value(value),
         #[cfg(not(feature = "tower"))]
         Ok(_) => Ending::Success,
-        Err(error) => {
-            let classified = Classified::of_text(error);
-            if let Classified::Failure(text) = &classified {
-                facts::remember(error, text);
-            }
-            classified.ending_of(&result.map(drop))
-        }
+        Err(error) => ending_of_error(error),
+    }
+}
+
+#[inline(never)]
+fn ending_of_error<E: Display + Debug>(error: &E) -> Ending {
+    match Classified::of_text(error) {
+        Classified::Failure(text) => Ending::Failure(Failure::unread(error, text)),
+        other => other.into_ending(true, Failure::new),
     }
 }
 

@@ -1,7 +1,13 @@
 //! Calls with a time limit.
 
 use std::fmt::{Debug, Display};
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
+
+use tokio::task::coop::{Unconstrained, unconstrained};
+use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::calls::unseen;
 use crate::client::circuit::Circuit;
@@ -104,6 +110,47 @@ impl Circuit {
     allow(unreachable_pub, reason = "only the attribute exports it")
 )]
 pub async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Result<T, Elapsed> {
-    let result = tokio::time::timeout(limit, work).await;
-    result.map_err(|_| Elapsed { limit })
+    let (began, mut work, mut timer) = (Instant::now(), pin!(work), pin!(None::<Unconstrained<Sleep>>));
+    // Unlike with tokio's `timeout`, work that is ready at once creates no timer.
+    let limited = poll_fn(|context| {
+        if let Poll::Ready(result) = work.as_mut().poll(context) {
+            return Poll::Ready(Ok(result));
+        }
+        if timer.is_none() {
+            // The work can use up the task's budget in each poll, which must not stop the timer.
+            timer.set(began.checked_add(limit).map(|at| unconstrained(sleep_until(at))));
+        }
+        let elapsed = (timer.as_mut().as_pin_mut()).map_or(Poll::Pending, |timer| timer.poll(context));
+        elapsed.map(|()| Err(Elapsed { limit }))
+    });
+    limited.await
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::task::coop::consume_budget;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_work_that_outlasts_its_limit_is_cancelled() {
+        let limit = Duration::from_secs(2);
+        assert_eq!(within(Duration::ZERO, async { 7 }).await, Ok(7));
+        assert_eq!(within(limit, sleep(limit / 2)).await, Ok(()));
+        assert_eq!(within(Duration::MAX, sleep(limit)).await, Ok(()));
+        let began = Instant::now();
+        assert_eq!(within(limit, sleep(2 * limit)).await, Err(Elapsed { limit }));
+        assert_eq!(began.elapsed(), limit);
+    }
+
+    #[tokio::test]
+    async fn work_that_never_waits_is_cancelled_too() {
+        let busy = async {
+            loop {
+                consume_budget().await;
+            }
+        };
+        assert!(within(Duration::from_millis(10), busy).await.is_err());
+    }
 }

@@ -1,5 +1,6 @@
 //! What the result of a call means for its circuit.
 
+use std::any::type_name_of_val;
 use std::cell::Cell;
 use std::error::Error;
 use std::fmt::Display;
@@ -57,7 +58,7 @@ impl Classified {
         let origin = Origin::of(error, &text);
         let text = url_secrets::removed(&text);
         origin.remember(&text);
-        facts::remember(error, &text);
+        facts::remember(type_name_of_val(error), &facts::fields_of(error), &text);
         Self::Failure(text)
     }
 

@@ -9,7 +9,6 @@
 
 pub(crate) mod databases;
 
-use std::any::type_name;
 use std::cell::Cell;
 use std::fmt::{self, Debug, Write};
 
@@ -17,7 +16,7 @@ use brama_core::limits::MAX_CLASS_BYTES;
 use brama_core::report::meaning::{Facts, MAX_CODES};
 use brama_core::types::text::cut;
 
-use crate::outcome::reason::catch;
+use crate::outcome::reason::{USUAL_TEXT, catch};
 use crate::outcome::search::causes;
 
 /// The bytes of a text that are read.
@@ -68,12 +67,14 @@ thread_local! {
     static OF_LAST_ERROR: Cell<Option<(String, Facts)>> = const { Cell::new(None) };
 }
 
-/// Reads the fields of an error, for the failure that gets this reason.
-pub(crate) fn remember<E: Debug + ?Sized>(error: &E, reason: &str) {
-    let mut facts = Facts::default();
-    let fields = catch("Debug", || debug_text(error, MAX_TEXT))
-        .unwrap_or_default()
-        .replace("r#", "");
+/// The part of an error's `Debug` that is read for facts.
+pub(crate) fn fields_of<E: Debug + ?Sized>(error: &E) -> String {
+    catch("Debug", || debug_text(error, MAX_TEXT)).unwrap_or_default()
+}
+
+/// Reads the [fields](fields_of) of an error, for the failure that gets this reason.
+pub(crate) fn remember(error_type: &str, fields: &str, reason: &str) {
+    let (mut facts, fields) = (Facts::default(), fields.replace("r#", ""));
     // An error can show its message as its `Debug`.
     let rest = reason.strip_prefix(&fields);
     let is_message = rest.is_some_and(|rest| rest.is_empty() || rest.starts_with(": "));
@@ -84,7 +85,7 @@ pub(crate) fn remember<E: Debug + ?Sized>(error: &E, reason: &str) {
     facts.fatal = databases::is_fatal_in_fields(&fields);
     facts
         .types
-        .extend(variant(type_name::<E>(), &fields).filter(|_| !is_message));
+        .extend(variant(error_type, &fields).filter(|_| !is_message));
     let found = (facts != Facts::default()).then(|| (reason.to_owned(), facts));
     let _ = OF_LAST_ERROR.try_with(|last| last.set(found));
 }
@@ -316,7 +317,7 @@ fn add_code(word: &str, facts: &mut Facts) {
 /// response.
 pub(crate) fn debug_text<E: Debug + ?Sized>(error: &E, max_bytes: usize) -> String {
     let mut bounded = BoundedText {
-        text: String::new(),
+        text: String::with_capacity(max_bytes.min(USUAL_TEXT)),
         max_bytes,
     };
     let _ = write!(bounded, "{error:?}");

@@ -1,12 +1,13 @@
 //! What a program can say about a failed call.
 
+use std::fmt::Debug;
 use std::time::Duration;
 
 use brama_core::Name;
 use brama_proto::convert::class_name;
 
-use crate::outcome::class;
 use crate::outcome::origin::Origin;
+use crate::outcome::{class, facts};
 
 /// What the fleet learns about an error; see
 /// [`ClientBuilder::reasons`](crate::ClientBuilder::reasons).
@@ -45,6 +46,8 @@ pub struct Failure {
     pub retry_after: Option<Duration>,
     /// The type of the call's error, if it had one.
     pub(crate) error_type: Option<&'static str>,
+    /// The `Debug` of that error, while its class and its facts are not read yet.
+    pub(crate) unread_fields: Option<String>,
     /// Set if `reason` is the text of an error. `None`: the program has stated the reason.
     pub(crate) origin: Option<Origin>,
     /// The time to retry as a fact, which `honor_retry_after` does not read.
@@ -68,6 +71,27 @@ impl Failure {
             reason,
             ..Self::default()
         }
+    }
+
+    /// The failure of a call with this error. `text` is what the error displays. Reading both texts
+    /// takes much longer than making them, so it waits for [`Failure::read`].
+    pub(crate) fn unread<E: Debug>(error: &E, text: String) -> Self {
+        Self {
+            reason: text,
+            error_type: Some(std::any::type_name::<E>()),
+            unread_fields: Some(facts::fields_of(error)),
+            origin: Some(Origin::default()),
+            ..Self::default()
+        }
+    }
+
+    /// Finds the class and the facts of a failure from [`Failure::unread`].
+    pub(crate) fn read(mut self) -> Self {
+        if let Some((fields, error_type)) = self.unread_fields.take().zip(self.error_type) {
+            self.class = class::of_reason(&self.reason);
+            facts::remember(error_type, &fields, &self.reason);
+        }
+        self
     }
 
     /// The failure of a call with this result.

@@ -7,11 +7,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Causes of one error. A chain of causes may have no end.
 pub(super) const MAX_CAUSES: usize = 16;
+/// The bytes that most texts of errors fit into, so that they need only one allocation.
+pub(super) const USUAL_TEXT: usize = 128;
 
 /// The text of an error. Errors such as `anyhow::Error` add their causes to it.
 pub(crate) fn of_text<E: Display + ?Sized>(error: &E) -> String {
     or_type::<E>(|| {
-        let mut text = String::new();
+        let mut text = String::with_capacity(USUAL_TEXT);
         write!(text, "{error:#}").ok()?;
         Some(text)
     })

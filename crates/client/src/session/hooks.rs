@@ -63,6 +63,7 @@ impl Hooks {
             reason: String::new(),
             class: failure.class.clone(),
             codes: failure.codes.clone(),
+            unread_fields: None,
             origin: None,
             ..failure
         };

@@ -149,8 +149,39 @@ fn quick_calls_take_the_fast_path_until_the_next_report() {
     }
     assert!(circuit.is_fast());
     assert_eq!(reported(&mut circuit).running, 0);
-    assert!(!circuit.is_fast());
+    for _ in 0..CONFIRMING_CALLS {
+        assert!(!circuit.is_fast());
+        circuit.call(Outcome::Success);
+    }
+    assert!(circuit.is_fast());
+
+    reported(&mut circuit);
+    let slow = circuit.admit();
+    circuit.pass(1);
+    circuit.end(slow, Outcome::Success);
+    for _ in 0..QUICK_CALLS {
+        assert!(!circuit.is_fast(), "a slower call begins the count again");
+        circuit.call(Outcome::Success);
+    }
     assert!(closed(1, 1).is_fast(), "without `adaptive`");
+}
+
+#[test]
+fn the_fast_path_marks_calls_only_after_one_has_run_inside_another() {
+    let mut circuit = adaptive();
+    let outer = circuit.admit();
+    assert_eq!(
+        (outer.shares(), circuit.gate.marks_fast_calls()),
+        (Inside::Call, false)
+    );
+    assert!(
+        circuit
+            .gate
+            .try_decide(Inside::Call, circuit.now)
+            .unwrap()
+            .is_ok()
+    );
+    assert!(circuit.gate.marks_fast_calls());
 }
 
 #[test]

@@ -12,7 +12,6 @@ use brama_core::report::Summary;
 
 use crate::admission::failure_rule::Kind;
 use crate::admission::gate::{Gate, OnUnreachable, Phase};
-use crate::admission::outcomes::recorded::Outcomes;
 use crate::admission::schedule::Urgency;
 use crate::admission::ticket::Ticket;
 use crate::outcome::secrets::Reason;
@@ -56,8 +55,14 @@ impl Gate {
     }
 
     /// Adds a recorded failure of the current generation to its streak, which can begin a hold.
-    pub(super) fn count_own_failure(&mut self, failure: Outcomes, is_unsampled: bool, now: Instant) {
-        let (rules, class) = (&self.view.rules, failure.class.as_ref());
+    pub(super) fn count_own_failure(
+        &mut self,
+        class: Option<&Name>,
+        reason: Option<Reason>,
+        is_unsampled: bool,
+        now: Instant,
+    ) {
+        let rules = &self.view.rules;
         let limit = rules
             .class(class)
             .map_or(rules.hold_after, |rule| rule.hold_after);
@@ -93,7 +98,7 @@ impl Gate {
         }
         self.announce(Urgency::AtOnce);
         if self.settings.on_unreachable != OnUnreachable::Allow {
-            let reason = failure.reason.and_then(Reason::into_public);
+            let reason = reason.and_then(Reason::into_public);
             let reason = reason.unwrap_or_else(|| "the last calls of this client have failed".into());
             self.holds.begin(now + self.settings.acquire_timeout, reason);
             self.shadow_breaker.open(self.view.rules.offline, now);

@@ -7,6 +7,10 @@ use super::*;
 use crate::outcome::class;
 use crate::outcome::classified::Classified;
 
+fn remember<E: Debug>(error: &E, reason: &str) {
+    super::remember(std::any::type_name::<E>(), &fields_of(error), reason);
+}
+
 #[test]
 fn texts_give_their_status_and_codes() {
     for (text, status, codes) in [

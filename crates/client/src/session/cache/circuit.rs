@@ -458,8 +458,8 @@ impl CachedCircuit {
             .fast_path()
             .filter(|_| client.hooks.on_call.is_none() && client.hooks.telemetry.is_none() && !is_evicted);
         state.generation = fast_path.map_or(state.generation, |(generation, _)| generation);
-        let fast_path =
-            fast_path.and_then(|(generation, matters)| FastPath::new(generation, matters, gate.has_slots()));
+        let fast_path = fast_path
+            .and_then(|(generation, matters)| FastPath::new(generation, matters, gate.marks_fast_calls()));
         let (fast_path, threshold) = (fast_path.unwrap_or(FastPath::OFF), gate.sampler().threshold);
         // A write would take them from the caches of all processors.
         if self.fast_path.load(Ordering::Relaxed) != fast_path.0 {

@@ -1,5 +1,6 @@
 //! What the circuits and the background tasks of one client share.
 
+use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
@@ -27,6 +28,16 @@ use crate::outcome::origin::Fingerprint;
 use crate::outcome::secrets::{Reason, fitting_reason};
 use crate::outcome::{class, facts, type_reason};
 use crate::session::hooks::Hooks;
+
+/// The longest texts of an error that [`LAST_ERROR`] keeps.
+const MAX_REMEMBERED_BYTES: usize = 4096;
+
+type Reported = (Outcomes, Option<Reason>);
+
+thread_local! {
+    /// This thread's last error, and how it was reported. An outage repeats the same error.
+    static LAST_ERROR: RefCell<Option<(Failure, Reasons, Reported)>> = const { RefCell::new(None) };
+}
 
 #[derive(Debug, Default)]
 pub(crate) struct ClientState {
@@ -178,7 +189,25 @@ impl ClientState {
 
     /// What the cluster gets of a failure, and the text for this process's log. The caller holds no
     /// lock.
-    pub(crate) fn reported(&self, circuit: &CircuitName, failure: Failure) -> (Outcomes, Option<Reason>) {
+    pub(crate) fn reported(&self, circuit: &CircuitName, failure: Failure) -> Reported {
+        let is_short = |fields: &String| fields.len() + failure.reason.len() <= MAX_REMEMBERED_BYTES;
+        if self.hooks.describe_failure.is_some() || !failure.unread_fields.as_ref().is_some_and(is_short) {
+            return self.describe(circuit, failure.read());
+        }
+        let known = LAST_ERROR.try_with(|last| match &*last.borrow() {
+            Some((error, reasons, reported)) if *error == failure && *reasons == self.reasons => {
+                Some(reported.clone())
+            }
+            _ => None,
+        });
+        known.ok().flatten().unwrap_or_else(|| {
+            let reported = self.describe(circuit, failure.clone().read());
+            let _ = LAST_ERROR.try_with(|last| last.replace(Some((failure, self.reasons, reported.clone()))));
+            reported
+        })
+    }
+
+    fn describe(&self, circuit: &CircuitName, failure: Failure) -> Reported {
         let may_be_timeout = class::may_be_timeout(&failure.reason);
         let error_type = failure.error_type;
         let own_class = class::of_reason(&failure.reason);
@@ -281,5 +310,39 @@ impl SessionIds {
     /// 0 stands for no session.
     pub(crate) fn get(&self) -> [u128; 2] {
         *self.0.lock()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Displays the same text for each status.
+    #[derive(Debug, thiserror::Error)]
+    #[error("the call of db-7 has failed")]
+    struct ApiError {
+        status: u16,
+    }
+
+    #[test]
+    fn a_repeated_error_is_reported_like_the_first_and_a_similar_one_is_not() {
+        let name = CircuitName::new(None, "a").unwrap();
+        let report = |status, reasons| {
+            let (error, client) = (
+                ApiError { status },
+                ClientState {
+                    reasons,
+                    ..Default::default()
+                },
+            );
+            let (outcomes, _) = client.reported(&name, Failure::unread(&error, error.to_string()));
+            assert_eq!(outcomes.facts.unwrap().status, u32::from(error.status));
+            outcomes.reason.and_then(Reason::into_public).unwrap()
+        };
+        for status in [404, 404, 503, 503, 404] {
+            assert!(report(status, Reasons::Type).ends_with(&format!("HTTP status {status}")));
+        }
+        assert!(report(404, Reasons::Text).contains("db-7"));
+        assert!(!report(404, Reasons::Type).contains("db-7"));
     }
 }

@@ -42,8 +42,8 @@ impl FastPath {
     pub(super) const OFF: Self = Self(!IS_FAST);
 
     /// `None`: a key has no room for the generation.
-    pub(super) fn new(generation: u64, success_matters: bool, has_slots: bool) -> Option<Self> {
-        let flags = if success_matters { FLAG } else { 0 } | if has_slots { SHARES } else { 0 };
+    pub(super) fn new(generation: u64, success_matters: bool, shares_slot: bool) -> Option<Self> {
+        let flags = if success_matters { FLAG } else { 0 } | if shares_slot { SHARES } else { 0 };
         (generation <= STATE >> SHIFT).then_some(Self(generation << SHIFT | flags | IS_FAST))
     }
 
