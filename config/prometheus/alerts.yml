@@ -1,6 +1,6 @@
 # Alerts for Prometheus, with the two jobs of prometheus.yml. Several clusters must differ in one of
 # the labels `job`, `cluster` and `namespace`. Give the last two to both jobs of a cluster.
-# docs/reference/metrics.md explains the metrics, docs/operate/deploy.md what to do. `critical`
+# docs/reference/metrics.md has the metrics, docs/operate/troubleshooting.md the steps. `critical`
 # is for a pager. The intervals of scrapes and of evaluations may be up to a minute.
 groups:
   # Your dependencies. The labels `scope` and `circuit` name the circuit.
@@ -215,7 +215,7 @@ groups:
       # The start of the last 14 days of a certificate, or of the last quarter of a shorter life.
       - record: instance:brama_certificate_warning_time:seconds
         expr: brama_certificate_warning_time_seconds > 0
-      # Then nobody can connect. See security.md.
+      # Then nobody can connect. See docs/operate/security.md.
       - alert: BramaCertificateExpires
         expr: brama_certificate_expiry_time_seconds - time() and instance:brama_certificate_warning_time:seconds < time()
         labels: { severity: warning }

@@ -51,7 +51,7 @@ pub struct Rights {
     /// stands for circuits without a scope. Empty: for all circuits, and for the cluster as a
     /// whole.
     pub scopes: Vec<Pattern>,
-    /// Calls a second on each node. 0: no limit.
+    /// Calls per second on each node. 0: no limit.
     pub max_calls_per_second: u32,
     /// When the token expires. `None`: never.
     pub expires_at: Option<ClusterTime>,
