@@ -56,6 +56,14 @@ defmodule Brama.FastPathTest do
     assert {:ok, %{failure_count: 5, reason: "down"}} = Brama.status(id)
   end
 
+  test "a burst of failures of one class reports its last reason", %{id: id} do
+    register(id, :cluster, max_attempts: 1_000)
+    :sys.suspend(Brama.Cluster.Reporter)
+    for number <- 1..50, do: Brama.failure(id, reason: "attempt #{number}")
+    :sys.resume(Brama.Cluster.Reporter)
+    assert {:ok, %{failure_count: 50, reason: "attempt 50"}} = Brama.status(id)
+  end
+
   test "the program's own classifier sees each of many equal failures", %{id: id} do
     register(id, :standalone, max_attempts: 1_000)
     for _ <- 1..5, do: Brama.call(id, fn -> @refused end)

@@ -27,7 +27,7 @@ defmodule Brama.Admission.Recorder do
     :rate_reported_until,
     # The `Brama.Outcome.Reason` of the last failure, until its text is made outside this process.
     :unprepared,
-    # The failure whose repeats callers can count themselves.
+    # The counter with which callers count repeated failures, for `Repeats.close/1`.
     :repeats,
     :load,
     outcomes: %Outcomes{},
@@ -55,9 +55,12 @@ defmodule Brama.Admission.Recorder do
 
   @doc "Records what callers have counted. They count no repeated failure after a success."
   @spec collect(State.t()) :: State.t()
-  def collect(%{reports: %{repeats: %{} = repeats}, gate: gate} = circuit) do
+  def collect(%{reports: %{repeats: {_, _, _} = repeats}, gate: gate} = circuit) do
     {outcome, time} = Repeats.close(repeats)
-    put_in(circuit.reports.repeats, nil) |> add(outcome, time, gate.epoch) |> collect()
+
+    put_in(circuit.reports.repeats, nil)
+    |> add(classify(circuit, outcome), time, gate.epoch)
+    |> collect()
   end
 
   def collect(%{gate: gate} = circuit) do
@@ -86,8 +89,7 @@ defmodule Brama.Admission.Recorder do
           {[Telemetry.event()], State.t()}
   def finish(circuit, outcome, epoch, started) do
     circuit = update_in(circuit.reports.unanswered, &Unanswered.note(&1, outcome))
-    reason = outcome.reason && %{outcome.reason | id: System.unique_integer([:monotonic])}
-    %{kind: kind} = outcome = ClassRules.classify(circuit, %{outcome | reason: reason})
+    %{kind: kind} = outcome = classify(circuit, outcome)
 
     name =
       Map.get(%{successes: :success, completed: :success, failures: :failure}, kind, :ignored)
@@ -106,6 +108,12 @@ defmodule Brama.Admission.Recorder do
     {events ++ [Events.call_stop(circuit.status, name, started)], circuit}
   end
 
+  # Applies the rules for classes, and gives the reason its place in the order of failures.
+  defp classify(circuit, outcome) do
+    reason = outcome.reason && %{outcome.reason | id: System.unique_integer([:monotonic])}
+    ClassRules.classify(circuit, %{outcome | reason: reason})
+  end
+
   # While all calls are rejected, the status keeps the reason for that.
   defp note(circuit, %{kind: :successes}, time),
     do: put_in(circuit.status.last_success_time, time)
@@ -113,7 +121,7 @@ defmodule Brama.Admission.Recorder do
   defp note(circuit, %{kind: :failures} = outcome, time) do
     circuit = put_in(circuit.status.last_failure_time, time)
 
-    if circuit.gate.admit == :none or outcome.reason == nil,
+    if circuit.gate.admit == :none,
       do: circuit,
       else: Reasons.put_failure(circuit, outcome.reason)
   end

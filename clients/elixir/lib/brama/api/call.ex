@@ -268,11 +268,8 @@ defmodule Brama.API.Call do
 
   defp finish(%{gate: gate, monitor: monitor, span: span} = permit, outcome) do
     if monitor == nil, do: Load.finish(permit, outcome)
-
-    events =
-      count(permit, outcome) ||
-        tell_circuit(gate, %{permit | gate: nil}, Load.timed(outcome, permit))
-
+    outcome = Load.timed(outcome, permit)
+    events = count(permit, outcome) || tell_circuit(gate, %{permit | gate: nil}, outcome)
     Telemetry.execute(events, span)
   end
 

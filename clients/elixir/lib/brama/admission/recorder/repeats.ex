@@ -1,11 +1,12 @@
 defmodule Brama.Admission.Recorder.Repeats do
   @moduledoc false
-  # Lets callers count a burst of equal failures themselves, as they count successes.
+  # Lets callers count a burst of similar failures themselves, as they count successes.
   #
-  # After a failure, the circuit publishes its outcome with a counter, and with a `budget` of
-  # further failures that cannot stop any call. A caller with an equal error takes that outcome and
-  # adds to the counter, so it neither classifies the error nor sends a message. The circuit closes
-  # the counter before it handles any message, so nothing can change while the budget is valid.
+  # After a failure, the circuit publishes a counter, and a `budget` of further failures of that
+  # kind which cannot stop any call. A caller adds its failure to the counter, leaves it as the last
+  # one for the report, and sends no message. If its error is equal to the published one, it need
+  # not even classify it. The circuit closes the counter before it handles any message, so nothing
+  # can change while the budget is valid.
 
   alias Brama.{Outcome, Permit, Status}
   alias Brama.Admission.{ClassRules, Gate, State}
@@ -13,66 +14,78 @@ defmodule Brama.Admission.Recorder.Repeats do
 
   # The circuit tries these budgets in turn.
   @budgets [10_000, 100, 2]
-  # Each failing caller copies the published error. Larger ones, such as responses, rarely repeat.
+  # Each failing caller copies the published error, so a larger one is left out.
   @max_bytes 1_024
-  # The indexes of the counter.
-  @count 1
-  @failed_at 2
 
   @spec create_table() :: :ets.table()
-  def create_table, do: :ets.new(__MODULE__, [:named_table, :public, read_concurrency: true])
+  def create_table, do: :ets.new(__MODULE__, [:named_table, :public, write_concurrency: true])
 
   @doc "The published outcome if its `key` is the same, and otherwise the result of `classify`."
   @spec outcome(Permit.t(), term(), (-> Outcome.t())) :: Outcome.t()
-  # The program's own functions must see each error.
-  def outcome(%{options: options}, _key, classify)
-      when is_map_key(options, :classify) or is_map_key(options, :reason),
-      do: classify.()
+  def outcome(%{options: options} = permit, key, classify) do
+    # The program's own functions must see each error. Only a call with a slot has a duration.
+    own? = is_map_key(options, :classify) or is_map_key(options, :reason)
+    key = if not own?, do: {key, permit.slot != nil}
 
-  def outcome(permit, key, classify) do
-    with published when not is_struct(published) <- published(permit.gate.pid, key),
-         %{kind: :failures} = outcome <- classify.() do
-      if :erlang.external_size(key) <= @max_bytes, do: %{outcome | key: key}, else: outcome
+    case published(permit.gate.pid) do
+      {%{key: ^key} = outcome, repeats} ->
+        %{outcome | repeats: repeats}
+
+      {_other, repeats} ->
+        with %{kind: :failures} = outcome <- classify.() do
+          key = if :erlang.external_size(key) <= @max_bytes, do: key
+          %{outcome | key: key, repeats: repeats}
+        end
     end
   end
 
-  defp published(circuit, key) do
-    with [{_circuit, %{key: ^key} = outcome}] <- :ets.lookup(__MODULE__, circuit), do: outcome
+  defp published(circuit) do
+    :ets.lookup_element(__MODULE__, circuit, 2, {nil, nil})
   rescue
     # The application has stopped during the call.
-    ArgumentError -> []
+    ArgumentError -> {nil, nil}
   end
 
   @doc "Counts a failure, and returns the status after it, or `nil` if the circuit must count it."
   @spec count(Permit.t(), Outcome.t()) :: Status.t() | nil
-  def count(%{slot_owner: nil} = permit, %{repeats: {counter, budget, status}}) do
+  def count(%{slot_owner: nil} = permit, %{repeats: {kind, counter, budget, status}} = outcome) do
     # A success since the published failure has ended the consecutive failures.
-    if not (Gate.has_successes?(permit.gate) or Permit.paused?(permit)) do
+    if kind(outcome) == kind and not (Gate.has_successes?(permit.gate) or Permit.paused?(permit)) do
       now = System.system_time(:millisecond)
-      :atomics.put(counter, @failed_at, now)
-      count = :atomics.add_get(counter, @count, 1)
+      last = {counter, %{outcome | key: nil, repeats: nil}, now}
 
-      if count <= budget,
-        do: %{status | failure_count: status.failure_count + count, last_failure_time: now}
+      with true <- :ets.update_element(__MODULE__, permit.gate.pid, {3, last}),
+           count when count <= budget <- :atomics.add_get(counter, 1, 1) do
+        count = status.failure_count + count
+        %{status | failure_count: count, last_failure_time: now, reason: outcome.reason.term}
+      else
+        _closed -> nil
+      end
     end
+  rescue
+    ArgumentError -> nil
   end
 
   def count(_permit, _outcome), do: nil
+
+  # Failures of one kind differ only in their reasons and durations.
+  defp kind(outcome) do
+    %{class: class, names: names, facts: facts, details: details} = outcome
+    {class, names, facts, details, outcome.explicit, outcome.client_error?, outcome.pool_timeout}
+  end
 
   @doc "Publishes a failure that the circuit has just recorded, if its repeats need no attention."
   @spec open(State.t(), Outcome.t()) :: State.t()
   def open(circuit, outcome) do
     with true <- can_wait?(circuit) and ordinary?(outcome),
-         %{kind: :failures, rule: nil, client_error?: false} = counted <-
+         %{kind: :failures, rule: nil, client_error?: false} <-
            ClassRules.classify(circuit, outcome),
-         safe? = &(not ConsecutiveFailures.can_stop_calls?(circuit, %{counted | count: &1})),
+         safe? = &(not ConsecutiveFailures.can_stop_calls?(circuit, %{outcome | count: &1})),
          budget when budget != nil <- Enum.find(@budgets, safe?) do
-      repeats =
-        {:atomics.new(2, []), budget, %{State.status(circuit) | reason: outcome.reason.term}}
-
-      :ets.insert(__MODULE__, {self(), %{outcome | repeats: repeats}})
-      # The report has the reason already.
-      put_in(circuit.reports.repeats, %{counted | repeats: repeats, reason: nil})
+      {outcome, counter} = {%{outcome | repeats: nil}, :atomics.new(1, [])}
+      repeats = {kind(outcome), counter, budget, %{State.status(circuit) | reason: nil}}
+      :ets.insert(__MODULE__, {self(), {outcome.key && outcome, repeats}, nil})
+      put_in(circuit.reports.repeats, {counter, budget, outcome})
     else
       _ -> circuit
     end
@@ -88,19 +101,22 @@ defmodule Brama.Admission.Recorder.Repeats do
 
   defp can_wait?(_circuit), do: false
 
-  # Lost time can excuse a timeout, and facts have the duration of their last call.
+  # Lost time can excuse a timeout. A failure that has its text already was about to stop calls.
   defp ordinary?(outcome) do
-    outcome.key != nil and outcome.details == %{} and outcome.reason.text == nil and
-      outcome.class != "timeout" and not outcome.pool_timeout and
-      (outcome.facts == nil or outcome.duration_ms == nil)
+    outcome.details == %{} and outcome.reason.text == nil and outcome.class != "timeout" and
+      not outcome.pool_timeout
   end
 
-  @doc "Ends the counting. Returns one outcome for all repeats, and the time of the last one."
-  @spec close(Outcome.t()) :: {Outcome.t(), integer()}
-  def close(%{repeats: {counter, budget, _status}} = outcome) do
-    forget(self())
-    count = min(:atomics.exchange(counter, @count, budget), budget)
-    {%{outcome | count: count}, :atomics.get(counter, @failed_at)}
+  @doc "Ends the counting. Returns the last failure with the count of all repeats, and its time."
+  @spec close({:atomics.atomics_ref(), pos_integer(), Outcome.t()}) :: {Outcome.t(), integer()}
+  def close({counter, budget, first}) do
+    count = min(:atomics.exchange(counter, 1, budget), budget)
+
+    # A caller that has read an earlier counter can have replaced the last failure.
+    case :ets.take(__MODULE__, self()) do
+      [{_, _, {^counter, last, time}}] -> {%{last | count: count}, time}
+      _ -> {%{first | count: count}, System.system_time(:millisecond)}
+    end
   end
 
   @spec forget(pid()) :: true
