@@ -649,7 +649,7 @@ pub struct Circuit {
     /// The node follows the recent calls of too many other circuits, so it can miss `failing`.
     #[prost(bool, tag = "36")]
     pub condition_incomplete: bool,
-    /// The failed calls that were wrong requests, such as a 404. From feature level 12 on with
+    /// The failed calls that were client errors, such as a 404. From feature level 12 on with
     /// `adaptive`, and from level 15 on with every policy.
     #[prost(uint64, tag = "37")]
     pub wrong_requests: u64,
@@ -752,7 +752,7 @@ pub struct Shedding {
     /// The time of the first reduction.
     #[prost(message, optional, tag = "4")]
     pub since: ::core::option::Option<::prost_types::Timestamp>,
-    /// The calls a second that the dependency answered when it was last overloaded.
+    /// The calls per second that the dependency answered when it was last overloaded.
     #[prost(uint64, optional, tag = "5")]
     pub capacity: ::core::option::Option<u64>,
     /// The overload is that of a rate limit: the dependency throttles calls. From feature level 12 on.
@@ -761,7 +761,7 @@ pub struct Shedding {
 }
 /// The time from the first opening of a circuit until it closes or is removed. A failed probe does
 /// not begin another one. The shedding of an adaptive circuit is an incident, too. So are
-/// lasting suspensions, and a time with only wrong requests.
+/// lasting suspensions, and a time with only client errors.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Incident {
     /// The revision of the event that began it. Unique in the cluster.
@@ -806,7 +806,8 @@ pub struct Incident {
     /// Set if it has ended without a recovery. "unused": the cluster has removed the idle circuit.
     /// "replaced": an opening, a shedding or a mode has taken its place. From feature level 11 on,
     /// like the following fields. From level 12 on also "removed": somebody has unregistered the
-    /// circuit, and "silence": the clients that it has hit no longer call, or have left.
+    /// circuit, and "silence": the clients that it has hit no longer call, or have left. The
+    /// incident of an outage never ends as "silence".
     #[prost(string, optional, tag = "14")]
     pub ended_as: ::core::option::Option<::prost::alloc::string::String>,
     /// With the rule "suspension": the clients that were suspended at the start, and all that made
@@ -816,7 +817,7 @@ pub struct Incident {
     #[prost(uint32, tag = "16")]
     pub calling_clients: u32,
     /// What the fleet got just before the first limit of this incident, and under its limits.
-    /// Absent: it was not measured.
+    /// Absent if less than a second was measured.
     #[prost(message, optional, tag = "17")]
     pub before_limit: ::core::option::Option<Goodput>,
     #[prost(message, optional, tag = "18")]
@@ -1206,7 +1207,8 @@ pub struct RegisterResponse {
     /// probably a mistake. At most 8 of those that this node knows.
     #[prost(message, repeated, tag = "4")]
     pub look_alikes: ::prost::alloc::vec::Vec<CircuitName>,
-    /// What IF_EXISTS_UPDATE has not changed, because the caller lacks the role `operate`.
+    /// What IF_EXISTS_UPDATE has not changed, because the caller lacks the role `operate`. Even with
+    /// that role, `background_services` stays unless the registration sets it.
     #[prost(message, optional, tag = "5")]
     pub kept: ::core::option::Option<Kept>,
     /// Set if the circuit does not have the policy of the request.
@@ -1408,7 +1410,7 @@ pub struct AvailableRequest {
 pub struct AvailableResponse {
     #[prost(message, optional, tag = "1")]
     pub header: ::core::option::Option<ResponseHeader>,
-    /// While an adaptive circuit has stopped its fleet: whether a call of the trickle is due.
+    /// While an adaptive circuit blocks calls: whether the next probe is due.
     #[prost(bool, tag = "2")]
     pub available: bool,
     #[prost(enumeration = "State", tag = "3")]
@@ -1661,7 +1663,7 @@ pub struct FailureFacts {
     /// The driver's own number of the error. It counts only beside a known type. 0: there is none.
     #[prost(uint32, tag = "10")]
     pub number: u32,
-    /// The members of a group of errors. It is a wrong request only if all of them are.
+    /// The members of a group of errors. It is a client error only if all of them are.
     #[prost(message, repeated, tag = "11")]
     pub members: ::prost::alloc::vec::Vec<MemberFacts>,
     /// How long the last of these calls ran. 0: that is not known.
@@ -3540,7 +3542,7 @@ pub struct Event {
     /// A change by hand has this field only if it includes such an option.
     #[prost(message, optional, boxed, tag = "40")]
     pub layer_change: ::core::option::Option<::prost::alloc::boxed::Box<LayerChange>>,
-    /// reporter_suspect: those of `suspects` that have stated who they are.
+    /// reporter_suspect: those of `suspects` that have identified themselves.
     /// From feature level 9 on.
     #[prost(message, repeated, tag = "41")]
     pub suspect_clients: ::prost::alloc::vec::Vec<SuspectClient>,
@@ -7719,7 +7721,7 @@ pub struct CreateTokenRequest {
     /// without a scope. At most 16. Empty: all circuits, and the cluster as a whole.
     #[prost(string, repeated, tag = "3")]
     pub scopes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Calls a second on each node. 0: no limit.
+    /// Calls per second on each node. 0: no limit.
     #[prost(uint32, tag = "4")]
     pub max_calls_per_second: u32,
     /// Absent: the token does not expire.
@@ -8626,7 +8628,8 @@ pub struct ReadHistoryResponse {
     #[prost(message, repeated, tag = "10")]
     pub suspensions: ::prost::alloc::vec::Vec<ClientSuspension>,
     /// The start of the incident that lasts, or else of the failed and slow calls that go on. Only a
-    /// request without `length_ms` gets it.
+    /// request without `length_ms` gets it. Failures before a pause of 30 seconds, or before a much
+    /// lower share of failures, do not count.
     #[prost(message, optional, tag = "11")]
     pub failing_since: ::core::option::Option<::prost_types::Timestamp>,
     /// They can have begun earlier: before the range, or in a gap.
@@ -8642,6 +8645,8 @@ pub struct ClientSuspension {
     /// Both can be outside the range of the request, by up to a day.
     #[prost(message, optional, tag = "2")]
     pub from: ::core::option::Option<::prost_types::Timestamp>,
+    /// If the last pauses have no events, this is the circuit's last failure in the time that they
+    /// can have taken, to within 6 seconds.
     #[prost(message, optional, tag = "3")]
     pub to: ::core::option::Option<::prost_types::Timestamp>,
     /// The client is still suspended.
@@ -9392,7 +9397,7 @@ pub struct CircuitTraffic {
     /// state their times, and only a request with a `name` gets it.
     #[prost(double, optional, tag = "15")]
     pub success_ms: ::core::option::Option<f64>,
-    /// The part of `failures` that were wrong requests. Only an adaptive circuit counts them.
+    /// The part of `failures` that were client errors. Only an adaptive circuit counts them.
     #[prost(uint64, tag = "16")]
     pub wrong_requests: u64,
     /// The reason of the last failure, if it had one. Unlike Circuit.last_reason, never that of a
@@ -11426,7 +11431,7 @@ pub struct ClientInfo {
     /// The outcomes that the client has given up reporting since it started. For operators.
     #[prost(uint64, tag = "5")]
     pub dropped_outcomes: u64,
-    /// The id of the process, which tells the replicas of one host apart. 0: it is not stated.
+    /// The id of the process, which tells the replicas of one host apart. 0 if it is unknown.
     #[prost(uint32, tag = "6")]
     pub pid: u32,
 }
@@ -11596,11 +11601,11 @@ pub struct CircuitView {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ViewRejection {
-    /// The fleet is stopped, and only a trickle of calls passes.
+    /// The circuit blocks calls, and only probe traffic passes.
     #[prost(bool, tag = "1")]
     pub down: bool,
-    /// When to try again. It is no countdown. Under a limit, it grows with the excess of the demand.
-    /// While all calls are throttled, it follows their stated time, and the node renews the view.
+    /// When to try again. It does not count down. Under a limit, it grows with the excess demand.
+    /// While all calls are throttled, it follows their `Retry-After`, and the node renews the view.
     #[prost(uint64, tag = "2")]
     pub retry_after_ms: u64,
     /// The last failure. It can be private, so it belongs in no message of an error.
@@ -11662,7 +11667,7 @@ pub struct ViewClass {
     /// As in CircuitView, for the failures of this class. They do not count for that of the view.
     #[prost(uint32, tag = "2")]
     pub hold_after: u32,
-    /// No user has set this rule: it spares a wrong request of an adaptive circuit. It must not change
+    /// No user has set this rule: it spares a client error of an adaptive circuit. It must not change
     /// the class that a client gives to a failure.
     #[prost(bool, tag = "3")]
     pub implied: bool,
