@@ -15,6 +15,8 @@ ATTEMPTS = 3
 SLOW_SECONDS = 3
 # The followers apply a write a little later.
 FOLLOWERS_SECONDS = 0.2
+# A write that takes more CPU time is measured until the nodes are idle again.
+BULK_SECONDS = 0.03
 SAMPLE_SECONDS = 0.25
 # The calls in an attempt, if one is too short to be measured.
 SMALL_CALLS = 100
@@ -57,8 +59,6 @@ class Meter:
     def write(self, row: str, work: Callable[[], int], size: Size, attempts: int = 1) -> None:
         """A row that changes the cluster. It always runs, since later rows depend on it."""
         self._measure(row, work, size, attempts, 1, FOLLOWERS_SECONDS)
-        if (cost := self.rows[row]) and cost.nodes.seconds > FOLLOWERS_SECONDS:
-            self.settle()
 
     def cli(self, *arguments: str, code: int = 0, until: str = "") -> str:
         text, use = run(arguments, self.cluster.environment, code, until)
@@ -128,6 +128,10 @@ class Meter:
             if found not in (size if isinstance(size, range) else [size]):
                 raise RowError(f"the answer has the size {found}, and not {size}")
         time.sleep(0 if self.is_quick else wait)
+        # The history records a write in the background. Without that work, only long writes would
+        # include their share of it.
+        if wait and self._node_seconds() - before > BULK_SECONDS:
+            self.settle()
         idle = min(self._idle_samples, default=0) * len(self.cluster.nodes) * (time.monotonic() - began)
         nodes = Use(max(0, self._node_seconds() - before - idle) / calls, self._node_mib())
         return Cost(nodes, Use(self.command.seconds / calls, self.command.mib))
