@@ -8,7 +8,7 @@ import { DatabaseError } from "pg";
 
 import type { Facts } from "../src/base/wire.js";
 import { type Circuit, Client } from "../src/index.js";
-import { findFacts } from "../src/outcome/facts.js";
+import { findingsOf } from "../src/outcome/findings.js";
 import { describeError } from "../src/outcome/failure.js";
 import { readme } from "./support.js";
 
@@ -61,7 +61,7 @@ test("drivers and ORMs have a SQLSTATE, a number, a code or a type", () => {
     [new TypeError("SECRET is missing"), {}],
     [error({ code: "23505" }), {}],
   ];
-  for (const [thrown, facts] of cases) assert.deepEqual(findFacts(thrown), facts);
+  for (const [thrown, facts] of cases) assert.deepEqual(findingsOf(thrown).facts, facts);
 });
 
 test("only the severity of a database's error is fatal", () => {
@@ -73,16 +73,16 @@ test("only the severity of a database's error is fatal", () => {
     [new AggregateError([refused, ended]), { members: [facts, { ...facts, fatal: true }] }],
     [error({ severity: "FATAL", cause: refused }), facts],
   ];
-  for (const [thrown, expected] of cases) assert.deepEqual(findFacts(thrown), expected);
+  for (const [thrown, expected] of cases) assert.deepEqual(findingsOf(thrown).facts, expected);
 });
 
 test("PostgREST's code is a SQLSTATE beside details and a hint, also in a plain object", () => {
   const body = (code: string): object => ({ code, details: null, hint: null, message: "boom" });
   const name = "PostgrestError";
-  assert.deepEqual(findFacts(body("23505")), { sqlstate: "23505" });
-  assert.deepEqual(findFacts(error({ ...body("53300"), name })), { sqlstate: "53300", types: [name] });
-  assert.deepEqual(findFacts(body("PGRST116")), { codes: ["PGRST116"] });
-  assert.deepEqual(findFacts({ code: "23505", details: "a provider's own code" }), {});
+  assert.deepEqual(findingsOf(body("23505")).facts, { sqlstate: "23505" });
+  assert.deepEqual(findingsOf(error({ ...body("53300"), name })).facts, { sqlstate: "53300", types: [name] });
+  assert.deepEqual(findingsOf(body("PGRST116")).facts, { codes: ["PGRST116"] });
+  assert.deepEqual(findingsOf({ code: "23505", details: "a provider's own code" }).facts, {});
 });
 
 test("Prisma's adapters have the SQLSTATE or the number of the driver", () => {
@@ -108,7 +108,7 @@ test("Prisma's adapters have the SQLSTATE or the number of the driver", () => {
   for (const [code, cause, facts] of cases) {
     const driverAdapterError = error({ name: "DriverAdapterError", cause });
     const types = [`DriverAdapterError.${cause.kind}`];
-    assert.deepEqual(findFacts(error({ code, meta: { driverAdapterError } })), {
+    assert.deepEqual(findingsOf(error({ code, meta: { driverAdapterError } })).facts, {
       codes: [code],
       types,
       ...facts,
@@ -116,14 +116,14 @@ test("Prisma's adapters have the SQLSTATE or the number of the driver", () => {
   }
   // A commit throws the adapter's error itself.
   const cause = { kind: "UniqueConstraintViolation", originalCode: "23505" };
-  assert.equal(findFacts(error({ name: "DriverAdapterError", cause })).sqlstate, "23505");
+  assert.equal(findingsOf(error({ name: "DriverAdapterError", cause })).facts.sqlstate, "23505");
 });
 
 test("the reasons of DynamoDB's transaction precede its code", () => {
   const name = "TransactionCanceledException";
   const CancellationReasons = [{ Code: "None" }, { Code: "ThrottlingError" }];
   const thrown = error({ name, $metadata: { httpStatusCode: 400 }, CancellationReasons });
-  assert.deepEqual(findFacts(thrown), { status: 400, codes: ["ThrottlingError", name] });
+  assert.deepEqual(findingsOf(thrown).facts, { status: 400, codes: ["ThrottlingError", name] });
 });
 
 test("the reason has the refusal of Redis without the command's values", () => {

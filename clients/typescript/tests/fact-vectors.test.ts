@@ -7,7 +7,7 @@ import { test } from "node:test";
 
 import { RejectedError } from "../src/index.js";
 import { GRPC_CODES } from "../src/outcome/error-source.js";
-import { findFacts } from "../src/outcome/facts.js";
+import { findingsOf } from "../src/outcome/findings.js";
 
 /** JavaScript does not record which error was being handled, so `handling` has no effect. */
 interface Tree {
@@ -36,6 +36,6 @@ function build({ kind, cause, members = [], ...fields }: Tree): Error {
 test("each tree of errors has its facts", () => {
   const text = readFileSync(join(__dirname, "../../../../tests/conformance/facts.json"), "utf8");
   for (const { name, error, facts } of JSON.parse(text) as { name: string; error: Tree; facts: object }[]) {
-    assert.deepEqual({ name, ...findFacts(build(error)) }, { name, ...facts });
+    assert.deepEqual({ name, ...findingsOf(build(error)).facts }, { name, ...facts });
   }
 });

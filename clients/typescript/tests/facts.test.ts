@@ -7,7 +7,6 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { View } from "../src/admission/view.js";
 import type { Facts, Item } from "../src/base/wire.js";
 import { type Circuit, Client, type ClientOptions, RejectedError } from "../src/index.js";
-import { findFacts } from "../src/outcome/facts.js";
 import { describeError } from "../src/outcome/failure.js";
 import { findingsOf } from "../src/outcome/findings.js";
 import { HOST, reservePort } from "./support.js";
@@ -196,7 +195,8 @@ test("a group that the search cannot finish does not count as a client error", (
 test("an error that only records the call site is no second failure", () => {
   class CallSite extends Error {}
   class PoolClosed extends Error {}
-  const wrapped = (fields: object): Facts => findFacts(error({ cause: error({ status: 404 }), ...fields }));
+  const wrapped = (fields: object): Facts =>
+    findingsOf(error({ cause: error({ status: 404 }), ...fields })).facts;
   for (const fields of [
     { callSite: new Error("lookup") },
     { at: new Error() },

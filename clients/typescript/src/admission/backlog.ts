@@ -12,7 +12,8 @@ export class Backlog {
   private end = -Infinity;
 
   /** Adds a rejected call, and returns its time to retry. */
-  add({ retryAfter, spacing, maxBacklog }: Shedding, now: number): number {
+  add(shedding: Shedding, now: number): number {
+    const { retryAfter, spacing_ms: spacing = 0, max_backlog_ms: maxBacklog = 0 } = shedding;
     if (spacing <= 0) return retryAfter;
     const ahead = Math.max(0, this.end - now);
     // Most rejected callers never return. So a backlog that is too long begins again at 0.

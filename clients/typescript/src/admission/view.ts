@@ -6,7 +6,7 @@
  * are usually `Infinity`.
  */
 
-import type { SheddingCause, State } from "../base/errors.js";
+import type { State } from "../base/errors.js";
 import * as wire from "../base/wire.js";
 
 /** The longest open period of the offline breaker, for an adaptive circuit that is `missing`. */
@@ -15,20 +15,15 @@ const ADAPTIVE_PAUSE = 3000;
 /** A rejected call is told to try again after this time if no better time is known. */
 export const RETRY_SOON = 100;
 
-export interface Shedding {
+export interface Shedding extends Omit<wire.Rejection, "reason"> {
   /** The fraction of the calls that the circuit admits. */
   readonly share: number;
   /** Why the circuit sheds calls. */
   readonly explanation: string | undefined;
-  readonly cause: SheddingCause | undefined;
   /** Marks a stop. */
   readonly isDown: boolean;
   /** A rejected call is told to try again after about this time. */
   readonly retryAfter: number;
-  /** Each further rejected call is told this much more, so that they return one after another. */
-  readonly spacing: number;
-  /** When the time that `spacing` has added exceeds this, it begins again at 0. */
-  readonly maxBacklog: number;
   /** The reason that a rejection states: that of the last failure, or else `explanation`. */
   readonly reason: string | undefined;
 }
@@ -119,13 +114,11 @@ export class View {
     this.rampUntil = this.rampFrom + (view.ramp?.total_ms ?? 0);
     this.rampMin = view.ramp?.min ?? 0;
     this.shedding = view.shedding && {
+      ...view.rejection,
       share: view.shedding.share ?? 0,
       explanation: view.shedding.reason,
-      cause: view.rejection?.cause,
       isDown: this.admit === "all" && !!view.rejection?.down,
       retryAfter: view.rejection?.retry_after_ms ?? RETRY_SOON,
-      spacing: view.rejection?.spacing_ms ?? 0,
-      maxBacklog: view.rejection?.max_backlog_ms ?? 0,
       reason: view.rejection?.reason ?? view.shedding.reason,
     };
     this.slow = view.slow_ms ?? 0;

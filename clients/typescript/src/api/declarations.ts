@@ -5,30 +5,23 @@ import { MAX_NAMES } from "../base/settings.js";
 import * as wire from "../base/wire.js";
 
 export class Declarations {
-  private readonly recent = new Map<string, Declaration>();
   /** A `Circuit` or a gate keeps these alive, so that all objects of one name share its policy. */
-  private readonly older = new Map<string, WeakRef<Declaration>>();
+  private readonly all = new Map<string, WeakRef<Declaration>>();
+  /** Keeps the newest ones alive, also if the program has no object for them. */
+  private readonly recent: Declaration[] = [];
   private readonly collected = new FinalizationRegistry<string>((key) => {
-    if (!this.older.get(key)?.deref()) this.older.delete(key);
+    if (!this.all.get(key)?.deref()) this.all.delete(key);
   });
 
   /** The declaration of a name. A new one is empty. */
   of(name: wire.Name): Declaration {
     const key = wire.keyOf(name);
-    const known = this.recent.get(key) ?? this.older.get(key)?.deref();
+    const known = this.all.get(key)?.deref();
     if (known) return known;
-    if (this.recent.size >= MAX_NAMES) this.weakenOlderHalf();
     const added: Declaration = { name, registration: { metadata: {} }, observers: new Set() };
-    this.recent.set(key, added);
+    this.all.set(key, new WeakRef(added));
+    this.collected.register(added, key);
+    if (this.recent.push(added) > MAX_NAMES) this.recent.splice(0, MAX_NAMES / 2);
     return added;
-  }
-
-  private weakenOlderHalf(): void {
-    for (const [key, declaration] of this.recent) {
-      if (this.recent.size <= MAX_NAMES / 2) return;
-      this.recent.delete(key);
-      this.older.set(key, new WeakRef(declaration));
-      this.collected.register(declaration, key);
-    }
   }
 }

@@ -18,14 +18,6 @@ export class Clock {
     return time;
   }
 
-  /**
-   * Returns how long a call has blocked whose own code has just run. That is the length of a stall
-   * that nothing else has noticed.
-   */
-  blocked(): number {
-    return this.stalls.blocked(this.read());
-  }
-
   /** Runs `action` after `delay`, unless the returned function is called first. */
   after(delay: number, action: () => void): () => void {
     if (!this.standalone) {
@@ -39,7 +31,8 @@ export class Clock {
     return () => clear(timer);
   }
 
-  private read(): number {
+  /** The time, without looking for a stall. */
+  read(): number {
     if (!this.standalone) return now();
     // A fake clock begins at 0, but the time of a client never goes back.
     const time = performance.now();

@@ -34,7 +34,7 @@ export class Stalls {
     if (this.isLate(time)) this.tick(true);
   }
 
-  /** See `Clock.blocked`. */
+  /** Returns a stall that nothing else has noticed, so the code that has just run has caused it. */
   blocked(time: number): number {
     if (!this.isLate(time) || idleTime() - this.idle >= TICK + STALL) return 0;
     return this.tick(false);

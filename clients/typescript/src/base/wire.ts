@@ -95,6 +95,15 @@ export interface Suspension {
   message?: string;
 }
 
+export interface Rejection {
+  down?: boolean;
+  cause?: SheddingCause;
+  retry_after_ms?: number;
+  reason?: string;
+  spacing_ms?: number;
+  max_backlog_ms?: number;
+}
+
 export interface View {
   name: Name;
   tag?: string;
@@ -107,14 +116,7 @@ export interface View {
   mode?: { remaining_ms?: number };
   ramp?: { elapsed_ms?: number; total_ms?: number; min?: number };
   shedding?: { share?: number; reason?: string };
-  rejection?: {
-    down?: boolean;
-    cause?: SheddingCause;
-    retry_after_ms?: number;
-    reason?: string;
-    spacing_ms?: number;
-    max_backlog_ms?: number;
-  };
+  rejection?: Rejection;
   limit?: Limit;
   suspension?: Suspension;
   hold_after?: number;

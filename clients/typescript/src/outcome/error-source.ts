@@ -32,12 +32,7 @@ export interface Thrown {
   statusCode?: unknown;
   $metadata?: { httpStatusCode?: unknown };
   response?: unknown;
-  headers?: {
-    get?: (name: string) => unknown;
-    "retry-after"?: unknown;
-    date?: unknown;
-    "brama-rejected"?: unknown;
-  };
+  headers?: { get?: (name: string) => unknown };
 }
 
 const MAX_CAUSES = 8;
@@ -245,8 +240,12 @@ export function isTimeout(error: Thrown): boolean {
 export function isRejectionByProxy(error: Thrown): boolean {
   if (responseStatus(error) !== 503) return false;
   const { $response } = error as { $response?: unknown };
-  const headers = get(inspect(get(error, "response") ?? $response ?? error), "headers");
-  return !!handled(headers?.get?.("brama-rejected") ?? headers?.["brama-rejected"]);
+  return !!headerOf(get(error, "response") ?? $response ?? error, "brama-rejected");
+}
+
+export function headerOf(response: unknown, name: string): unknown {
+  const headers = get(inspect(response), "headers");
+  return handled(headers?.get?.(name) ?? (headers as Record<string, unknown> | undefined)?.[name]);
 }
 
 /** axios and `fetch` wrap the error of an invalid `Location`. Alone, that looks like a mistake. */

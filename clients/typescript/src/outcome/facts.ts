@@ -6,19 +6,14 @@
 
 import { first } from "../base/fields.js";
 import type { Facts } from "../base/wire.js";
-import { type Chain, chainsOf } from "./chains.js";
+import type { Chain } from "./chains.js";
 import { boundRetryAfter } from "./retry-after.js";
 
 const MAX_CODES = 4;
 const MAX_TYPES = 16;
 const MAX_MEMBERS = 8;
 
-/** Finds the facts of anything that can be thrown. The result has no empty field. */
-export function findFacts(thrown: unknown): Facts {
-  return factsIn(chainsOf(thrown));
-}
-
-/** Like `findFacts`, for the chains of an error. */
+/** Finds the facts in the chains of an error. The result has no empty field. */
 export function factsIn(chains: readonly Chain[]): Facts {
   if (chains.length === 1) return factsOf(chains[0] ?? []);
   const distinct = new Map<string, Facts>();

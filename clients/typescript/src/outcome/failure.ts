@@ -5,7 +5,6 @@ import { get, isText } from "../base/fields.js";
 import type { Facts } from "../base/wire.js";
 import { clientErrorIn, isClientError } from "./client-errors.js";
 import { chainOf, GRPC_CODES } from "./error-source.js";
-import { findFacts } from "./facts.js";
 import { type Findings, findingsOf } from "./findings.js";
 import { cut, NO_TEXT, reasonOf, startOf } from "./reason.js";
 import { boundRetryAfter } from "./retry-after.js";
@@ -153,7 +152,7 @@ function factsOf(choices: Choices, errorClass: string, found: Findings): Facts |
   if (errorClass === TIMEOUT) return isTimed ? { timeout: true } : undefined;
   // Facts must not overrule a class that the program has chosen.
   if (choices.errorClass !== undefined && !response) return undefined;
-  let facts = isTimeout ? { timeout: true } : response ? findFacts(response) : found.facts;
+  let facts = isTimeout ? { timeout: true } : (response ? findingsOf(response) : found).facts;
   if (retryAfter > 0) {
     const timed = (each: Facts): Facts => ({ retry_after_ms: boundRetryAfter(retryAfter), ...each });
     facts = facts.members ? { members: facts.members.map(timed) } : timed(facts);

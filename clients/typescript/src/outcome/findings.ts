@@ -4,13 +4,14 @@
  */
 
 import { attempt } from "../base/errors.js";
-import { get, handled, isObject, isText, prototypesOf } from "../base/fields.js";
+import { get, isObject, isText, prototypesOf } from "../base/fields.js";
 import type { Facts } from "../base/wire.js";
 import { type Chain, chainsOf } from "./chains.js";
 import {
   canHaveBody,
   chainOf,
   grpcCode,
+  headerOf,
   inspect,
   isStatus,
   responseStatus,
@@ -108,9 +109,7 @@ function search(error: unknown): Findings {
     const [type, status] = [typeOf(thrown), chain.map(responseStatus).find(isStatus)];
     // pg calls its errors `error`.
     const label = !status && type === "error" ? (typesOf(thrown)[0] ?? type) : type;
-    const headers = get(inspect(get(thrown, "response") ?? error), "headers");
-    const header = (name: "retry-after" | "date"): unknown =>
-      handled(headers?.get?.(name) ?? headers?.[name]);
+    const response = get(thrown, "response") ?? error;
     const classes = [...chain.map(statusOf), get(thrown, "code"), cause && get(cause, "code"), thrown.name];
     return {
       chains,
@@ -120,7 +119,7 @@ function search(error: unknown): Findings {
       statusOfBody: status && canHaveBody(chain) ? status : undefined,
       errorClass: classes.find(isWord),
       names: namesOf(thrown, cause, type).filter(isText),
-      retryAfter: parseRetryAfter(header("retry-after"), header("date")),
+      retryAfter: parseRetryAfter(headerOf(response, "retry-after"), headerOf(response, "date")),
     };
   } catch {
     // A getter has thrown.

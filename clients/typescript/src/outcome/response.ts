@@ -6,8 +6,8 @@ import { attempt } from "../base/errors.js";
 import { asObject, field, stored } from "../base/fields.js";
 import { isRejectionByProxy, isStatus } from "./error-source.js";
 import type { CircuitRules } from "./classifier.js";
-import { findFacts } from "./facts.js";
 import type { Stated } from "./failure.js";
+import { findingsOf } from "./findings.js";
 import { header } from "./link.js";
 import { parseRetryAfter } from "./retry-after.js";
 
@@ -56,7 +56,8 @@ export function hasFailureStatus({ status }: Pick<Head, "status">): boolean {
 export function judgeResponse({ status, headers }: Head, { report, view }: CircuitRules): Judgement {
   if (hasFailureStatus({ status })) return failureOf({ status, headers });
   if (status < 400) return undefined;
-  const isThrottled = status === 403 && report.load && findFacts({ headers }).retry_after_ms !== undefined;
+  const isThrottled =
+    status === 403 && report.load && findingsOf({ headers }).facts.retry_after_ms !== undefined;
   // Only the facts have the time, so that `honorRetryAfter` does not open the circuit for it.
   return isThrottled || view.classes.counts(`${status}`) ? describe({ status, headers }) : status;
 }

@@ -1,7 +1,7 @@
 /** Reports outcomes exactly once: "Report" in docs/internals/protocol.md. */
 
 import type { Gate } from "../admission/gate.js";
-import { KINDS, streamBalance, type Taken } from "../admission/recorder/outcomes.js";
+import { KINDS, type Taken, totalOf } from "../admission/recorder/outcomes.js";
 import type { Urgency } from "../admission/recorder/report-buffer.js";
 import { asClusterError, messageOf } from "../base/errors.js";
 import { awaited, between, now as clock, Signal } from "../base/time.js";
@@ -200,9 +200,7 @@ export class Reporter {
 }
 
 function countOf(items: readonly wire.Item[]): number {
-  return items
-    .flatMap(({ summary, streams }) => [...KINDS.map((kind) => summary[kind] ?? 0), streamBalance(streams)])
-    .reduce((a, b) => a + b, 0);
+  return items.flatMap((item) => KINDS.map((kind) => totalOf(item, kind))).reduce((a, b) => a + b, 0);
 }
 
 /** Takes the outcomes of as many circuits from `due` as fit into a request. */

@@ -16,19 +16,19 @@ const MAX_STATUSES = 16;
 /** A longer order is left out of the report. The cluster then estimates it. */
 const MAX_RUNS = 256;
 
-/** Sums up a sequence of calls: their counts, their failures by class, and their order. */
+/** Sums up a sequence of calls. Its public fields are exactly those of a `summary` in a report. */
 export class Tally {
   successes = 0;
   failures = 0;
   slow = 0;
   ignored = 0;
   rejected = 0;
-  private leadingSuccesses = 0;
-  private leadingFailures = 0;
-  private longestFailures = 0;
-  private trailingFailures = 0;
-  private classes: Map<string, number> | undefined;
-  private readonly order: number[] = [];
+  leading_successes = 0;
+  leading_failures = 0;
+  longest_failures = 0;
+  trailing_failures = 0;
+  #classes: Map<string, number> | undefined;
+  readonly #order: number[] = [];
 
   get calls(): number {
     return this.successes + this.failures + this.slow;
@@ -38,14 +38,14 @@ export class Tally {
     if (count === 0) return;
     if (kind === "successes") {
       this.successes += count;
-      this.trailingFailures = 0;
-      if (this.failures === 0) this.leadingSuccesses += count;
+      this.trailing_failures = 0;
+      if (this.failures === 0) this.leading_successes += count;
       this.extendOrder(0, count);
     } else if (kind === "failures") {
       this.failures += count;
-      this.trailingFailures += count;
-      this.longestFailures = Math.max(this.longestFailures, this.trailingFailures);
-      if (this.successes === 0) this.leadingFailures += count;
+      this.trailing_failures += count;
+      this.longest_failures = Math.max(this.longest_failures, this.trailing_failures);
+      if (this.successes === 0) this.leading_failures += count;
       this.countClass(errorClass, count);
       this.extendOrder(1, count);
     } else {
@@ -57,34 +57,20 @@ export class Tally {
   /** Adds the calls and the classes of `other`, without their order. */
   addTotals(other: Tally): void {
     for (const kind of KINDS) this.add(kind, other[kind]);
-    for (const [name, count] of other.classes ?? []) this.countClass(name, count);
+    for (const [name, count] of other.#classes ?? []) this.countClass(name, count);
   }
 
   hasClass(name: string): boolean {
-    return !!this.classes?.has(name);
-  }
-
-  counts(): wire.Counts {
-    const { failures, successes, slow, ignored, rejected } = this;
-    return withoutZeros({
-      failures,
-      successes,
-      slow,
-      ignored,
-      rejected,
-      leading_successes: this.leadingSuccesses,
-      leading_failures: this.leadingFailures,
-      longest_failures: this.longestFailures,
-      trailing_failures: this.trailingFailures,
-    });
+    return !!this.#classes?.has(name);
   }
 
   /** Returns the fields of an item. `sample` has the calls for the field of that name. */
   encode(sample: Tally | undefined, withOrder = false): wire.Tally {
-    const tally: wire.Tally = { summary: this.counts() };
+    const tally: wire.Tally = { summary: withoutZeros(this) };
     // The order describes the period if the item has one, and else the item's own calls.
-    const { calls, failures, slow, order } = sample ?? this;
-    if (this.classes) tally.classes = Object.fromEntries(this.classes);
+    const { calls, failures, slow } = sample ?? this;
+    const order = (sample ?? this).#order;
+    if (this.#classes) tally.classes = Object.fromEntries(this.#classes);
     if (sample) tally.sample = withoutZeros({ calls, failures, slow });
     if (withOrder && order.length <= MAX_RUNS && calls < 2 ** 30) tally.order = order;
     return tally;
@@ -92,14 +78,14 @@ export class Tally {
 
   private countClass(name: string, count: number): void {
     if (!name) return;
-    this.classes ??= new Map();
-    const known = this.classes.get(name) ?? 0;
-    if (known > 0 || this.classes.size < MAX_CLASSES) this.classes.set(name, known + count);
+    this.#classes ??= new Map();
+    const known = this.#classes.get(name) ?? 0;
+    if (known > 0 || this.#classes.size < MAX_CLASSES) this.#classes.set(name, known + count);
   }
 
   /** An entry is 4 times the length of a run, plus `code`: 0 for successes, 1 failures, 2 slow. */
   private extendOrder(code: number, count: number): void {
-    const { order } = this;
+    const order = this.#order;
     const last = order.length > 0 ? order[order.length - 1] : undefined;
     if (last !== undefined && last % 4 === code) order[order.length - 1] = last + 4 * count;
     else if (order.length <= MAX_RUNS) order.push(4 * count + code);
@@ -170,7 +156,7 @@ export class Item {
     const item: wire.Item = { name, ...this.summary.encode(period?.summary, report.order) };
     if (this.hasSlow || period?.hasSlow) item.results = this.results.encode(period?.results, report.order);
     if (this.generation !== 0 && (report.share !== undefined || this.sampled.calls !== this.results.calls)) {
-      item.consecutive = this.sampled.counts();
+      item.consecutive = withoutZeros(this.sampled);
     }
     if (this.generation !== undefined) item.generation = this.generation;
     if (this.permit) item.permit_id = this.permit;
@@ -192,13 +178,17 @@ export interface Taken {
   readonly item: wire.Item;
 }
 
-/** What an item's streams add to its successes in the totals, where each counts at its end. */
-export function streamBalance(streams: wire.Counts = {}): number {
-  return (streams.completed ?? 0) - (streams.first_items ?? 0);
+/** What an item adds to the totals of a circuit. There, a stream counts at its end. */
+export function totalOf(
+  { summary, streams }: Pick<wire.Item | Item, "summary" | "streams">,
+  kind: Kind,
+): number {
+  const balance = kind === "successes" && streams ? (streams.completed ?? 0) - (streams.first_items ?? 0) : 0;
+  return (summary[kind] ?? 0) + balance;
 }
 
-export function withoutZeros(counts: wire.Counts): wire.Counts {
+function withoutZeros(counts: object): wire.Counts {
   const kept: wire.Counts = {};
-  for (const name in counts) if (counts[name]) kept[name] = counts[name];
+  for (const [name, count] of Object.entries(counts)) if (count) kept[name] = count as number;
   return kept;
 }

@@ -88,7 +88,8 @@ export class Recorder {
    * has run. Otherwise a call that blocks the event loop until it times out would be ignored.
    */
   excuseBlocking(ticket: Ticket): void {
-    ticket.stalledBefore += this.context.clock.blocked();
+    const { clock } = this.context;
+    ticket.stalledBefore += clock.stalls.blocked(clock.read());
   }
 
   /** The outcome of a call that has returned a query which has not run. */

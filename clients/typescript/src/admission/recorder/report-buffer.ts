@@ -11,7 +11,7 @@ import type { GateContext } from "../context.js";
 import type { CircuitState } from "../state.js";
 import type { Ticket } from "../ticket.js";
 import { FactCounts } from "./fact-counts.js";
-import { Item, type Kind, KINDS, streamBalance, type Taken, withoutZeros } from "./outcomes.js";
+import { Item, type Kind, KINDS, type Taken, totalOf } from "./outcomes.js";
 
 const MAX_ITEMS = 128;
 /** The most bytes of facts in all items of a circuit, so that they still fit into one request. */
@@ -63,11 +63,8 @@ export class ReportBuffer {
 
   /** The counts of all that waits, by kind. */
   get counts(): wire.Counts {
-    const all = [...this.full, this.totals, ...this.items];
-    const count = ({ summary, streams }: Item, kind: Kind): number =>
-      summary[kind] + (kind === "successes" ? streamBalance(streams) : 0);
-    const total = (kind: Kind): number => all.reduce((sum, item) => sum + count(item, kind), 0);
-    return withoutZeros(Object.fromEntries(KINDS.map((kind) => [kind, total(kind)])));
+    const total = (kind: Kind): number => this.all.reduce((sum, item) => sum + totalOf(item, kind), 0);
+    return Object.fromEntries(KINDS.filter(total).map((kind) => [kind, total(kind)]));
   }
 
   /** Adds an outcome to the item to which it belongs, and returns that item. */
@@ -89,7 +86,7 @@ export class ReportBuffer {
     item.add(kind, failure, wasSlow);
     if (failure?.facts) {
       const duration = report.load && !ticket.items ? now - ticket.began : undefined;
-      (item.facts ??= new FactCounts()).add(failure, duration, () => this.hasCapacityForFacts());
+      (item.facts ??= new FactCounts()).add(failure, duration, this.hasCapacityForFacts);
     }
     if (permit) {
       this.flushEarly();
@@ -189,8 +186,10 @@ export class ReportBuffer {
     });
   }
 
-  private hasCapacityForFacts(): boolean {
-    const all = [...this.full, this.totals, ...this.items];
-    return all.reduce((sum, { facts }) => sum + (facts?.bytes ?? 0), 0) < MAX_FACTS;
+  private get all(): Item[] {
+    return [...this.full, this.totals, ...this.items];
   }
+
+  private readonly hasCapacityForFacts = (): boolean =>
+    this.all.reduce((sum, { facts }) => sum + (facts?.bytes ?? 0), 0) < MAX_FACTS;
 }
