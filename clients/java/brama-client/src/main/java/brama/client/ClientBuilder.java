@@ -153,12 +153,7 @@ public final class ClientBuilder extends FailureOptions<ClientBuilder> {
 
   /** Sets what decides offline, and about circuits that the cluster refuses. */
   public ClientBuilder onUnreachable(Unreachable choice) {
-    options.onUnreachable =
-        switch (choice) {
-          case LOCAL -> OfflineChoice.LOCAL;
-          case ALLOW -> OfflineChoice.ALLOW;
-          case REJECT -> OfflineChoice.REJECT;
-        };
+    options.onUnreachable = OfflineChoice.valueOf(choice.name());
     return this;
   }
 

@@ -62,14 +62,6 @@ final class Meter implements CircuitBreaker.Metrics {
       String name,
       CircuitBreakerConfig rules,
       State state,
-      Consumer<CircuitBreakerEvent> exceeded) {
-    this(name, rules, state, exceeded, System::nanoTime);
-  }
-
-  Meter(
-      String name,
-      CircuitBreakerConfig rules,
-      State state,
       Consumer<CircuitBreakerEvent> exceeded,
       LongSupplier nanoTime) {
     this.nanoTime = nanoTime;

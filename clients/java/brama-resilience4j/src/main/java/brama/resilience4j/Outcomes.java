@@ -4,6 +4,7 @@ import brama.client.Call;
 import brama.client.Circuit;
 import brama.client.Failure;
 import brama.client.Outcome;
+import brama.client.internal.base.Throwables;
 import brama.client.internal.outcome.Results;
 import io.github.resilience4j.circuitbreaker.CallNotPermittedException;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
@@ -17,11 +18,9 @@ import io.github.resilience4j.circuitbreaker.event.CircuitBreakerOnSuccessEvent;
 import io.github.resilience4j.core.functions.Either;
 import java.time.Duration;
 import java.time.Instant;
-import java.util.Objects;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ExecutionException;
-import java.util.stream.Stream;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -30,7 +29,6 @@ import org.jspecify.annotations.Nullable;
  * call, or null if the caller has none.
  */
 final class Outcomes {
-  private static final int MAX_CAUSES = 16;
 
   private final String name;
   private final CircuitBreakerConfig config;
@@ -82,9 +80,7 @@ final class Outcomes {
       probes.widen();
     }
     boolean bySibling = false;
-    if (phase.standIn() != null
-        && phase.state() == State.HALF_OPEN
-        && causes(error).anyMatch(Outcomes::isCancellation)) {
+    if (phase.standIn() != null && phase.state() == State.HALF_OPEN && isCancellation(error)) {
       call = find(call, took);
       bySibling = probes.onCancelled(call);
     }
@@ -97,7 +93,7 @@ final class Outcomes {
     if (phase.standIn() != null && !probes.lacksSlot(ignored)) {
       phase.standIn().releasePermission();
     }
-    if (ignored.isProbe() && causes(error).anyMatch(Outcomes::isCancellation)) {
+    if (ignored.isProbe() && isCancellation(error)) {
       ignored.forget(); // The call is ignored too, and the client learns to protect the next probe.
     } else {
       ignored.ignore();
@@ -173,19 +169,16 @@ final class Outcomes {
   }
 
   private boolean isOwnRejection(Throwable error) {
-    return causes(error)
-        .filter(CallNotPermittedException.class::isInstance)
-        .map(CallNotPermittedException.class::cast)
-        .limit(1)
-        .anyMatch(rejection -> name.equals(rejection.getCausingCircuitBreakerName()));
+    return Throwables.find(error, CallNotPermittedException.class::isInstance)
+            instanceof CallNotPermittedException rejection
+        && name.equals(rejection.getCausingCircuitBreakerName());
   }
 
   private static boolean isCancellation(Throwable error) {
-    return error instanceof InterruptedException || error instanceof CancellationException;
-  }
-
-  private static Stream<Throwable> causes(Throwable error) {
-    return Stream.iterate(error, Objects::nonNull, Throwable::getCause).limit(MAX_CAUSES);
+    return Throwables.find(
+            error,
+            each -> each instanceof InterruptedException || each instanceof CancellationException)
+        != null;
   }
 
   private Call find(@Nullable Call given, Duration took) {

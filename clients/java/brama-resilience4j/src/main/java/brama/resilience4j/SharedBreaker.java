@@ -8,7 +8,7 @@ import brama.client.Call;
 import brama.client.Circuit;
 import brama.client.Mode;
 import brama.client.Subscription;
-import brama.client.internal.api.Pauses;
+import brama.client.internal.api.Guard;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
 import io.github.resilience4j.circuitbreaker.event.CircuitBreakerOnCallNotPermittedEvent;
@@ -75,13 +75,13 @@ final class SharedBreaker implements CircuitBreaker {
     this.circuit = circuit;
     Duration wait = Configs.firstWait(config);
     probes = new Probes(config, wait, nanoTime);
-    Pauses pauses = showsPauses ? Pauses.of(circuit) : null;
+    Guard pauses = showsPauses && circuit instanceof Guard guard ? guard : null;
     tracker = new Tracker(config, client, circuit, pauses, ownRules, events, probes, nanoTime);
     gate = new Gate(circuit, tracker, probes);
     outcomes = new Outcomes(config, circuit, tracker, events, probes, ownRules ? wait : null);
     commands = new Commands(circuit, tracker, events, sharesTransition);
     changes = circuit.onChange((before, now) -> tracker.refresh());
-    pauseChanges = pauses == null ? () -> {} : pauses.onChange(tracker::refresh);
+    pauseChanges = pauses == null ? () -> {} : pauses.onStageChange(tracker::refresh);
   }
 
   void detach() {

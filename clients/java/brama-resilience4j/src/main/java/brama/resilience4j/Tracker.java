@@ -7,8 +7,8 @@ import brama.client.Circuit;
 import brama.client.Mode;
 import brama.client.Snapshot;
 import brama.client.internal.admission.Readiness.Stage;
-import brama.client.internal.api.Pauses;
-import brama.client.internal.api.Pauses.Reading;
+import brama.client.internal.api.Guard;
+import brama.client.internal.api.Guard.Reading;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker.StateTransition;
@@ -43,8 +43,8 @@ final class Tracker {
   private final BramaClient client;
   private final Circuit circuit;
 
-  /** Null if the breaker shows only the state that decides. */
-  private final @Nullable Pauses pauses;
+  /** The source of the pauses. Null if the breaker shows only the state that decides. */
+  private final @Nullable Guard pauses;
 
   private final boolean standsInOffline;
   private final Events events;
@@ -71,7 +71,7 @@ final class Tracker {
       CircuitBreakerConfig config,
       BramaClient client,
       Circuit circuit,
-      @Nullable Pauses pauses,
+      @Nullable Guard pauses,
       boolean standsInOffline,
       Events events,
       Probes probes,

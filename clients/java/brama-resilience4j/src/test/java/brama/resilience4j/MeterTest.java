@@ -36,7 +36,8 @@ final class MeterTest {
       breaker.transitionToMetricsOnlyState();
       breaker.getEventPublisher().onFailureRateExceeded(expected::add);
       breaker.getEventPublisher().onSlowCallRateExceeded(expected::add);
-      var meter = new Meter("bank", config, CircuitBreaker.State.CLOSED, actual::add);
+      var meter =
+          new Meter("bank", config, CircuitBreaker.State.CLOSED, actual::add, System::nanoTime);
       for (int call = 0; call < 30; call++) {
         boolean failed = random.nextBoolean();
         long nanos = 1000 + random.nextInt(2);

@@ -32,8 +32,8 @@ import org.jspecify.annotations.Nullable;
 /**
  * Everything that one client knows about one circuit. A gate admits or rejects the circuit's calls
  * from memory, following the cluster's last view, or the offline breaker while the cluster cannot
- * decide. {@link Decide} admits the calls, and {@link Recorder} counts their outcomes. See "Gates
- * and views" in docs/internals/protocol.md.
+ * decide. {@link Decide} admits the calls, and {@link Recorder} counts their outcomes. See "Watch"
+ * in docs/internals/protocol.md.
  *
  * <p>The gate's monitor is the lock of all its parts, and {@link #get} and {@link #change} take it.
  * Its holder never waits, runs no application code, and takes no lock of another gate.

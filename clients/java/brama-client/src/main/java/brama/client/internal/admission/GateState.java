@@ -21,7 +21,7 @@ import org.jspecify.annotations.Nullable;
 
 /**
  * The state that the parts of a {@link Gate} share. Only its volatile fields can be read without
- * the gate's lock. Times are in nanoseconds. See "Gates and views" in docs/internals/protocol.md.
+ * the gate's lock. Times are in nanoseconds. See "Watch" in docs/internals/protocol.md.
  */
 public abstract class GateState {
   /** The time to retry of a client that is set to reject all calls offline. */

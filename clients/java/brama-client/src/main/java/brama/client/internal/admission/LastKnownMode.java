@@ -15,7 +15,7 @@ import java.util.function.ObjLongConsumer;
  * probably still right. This class keeps that mode, and copies it into the gate's view once the
  * client has failed to find a quorum.
  *
- * <p>Needs the gate's lock. See "Last known mode" in docs/internals/protocol.md.
+ * <p>Needs the gate's lock. See "Modes without a quorum" in docs/internals/protocol.md.
  */
 public final class LastKnownMode {
   private final GateState gate;

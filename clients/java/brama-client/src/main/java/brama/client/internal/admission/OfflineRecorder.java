@@ -9,7 +9,7 @@ import org.jspecify.annotations.Nullable;
 /**
  * Feeds outcomes to the offline breaker while the client decides alone, and to the shadow breaker
  * that times its probes. {@link ConsecutiveFailures} can open the breaker too. Needs the gate's
- * lock. See "Offline breaker" in docs/internals/protocol.md.
+ * lock. See "Offline" in docs/internals/protocol.md.
  */
 @SuppressWarnings("ReferenceEquality") // The breaker knows its probe by identity.
 final class OfflineRecorder {

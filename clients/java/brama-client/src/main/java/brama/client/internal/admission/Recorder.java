@@ -28,7 +28,7 @@ import org.jspecify.annotations.Nullable;
  *   <li>{@link Streams} decides whether a stream counts at its first item or at its end.
  * </ul>
  *
- * <p>All of these need the gate's lock. See "When to report" and "Stalls" in
+ * <p>All of these need the gate's lock. See "When to report" and "Lost time" in
  * docs/internals/protocol.md.
  */
 public final class Recorder {

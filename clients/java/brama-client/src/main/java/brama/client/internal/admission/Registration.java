@@ -16,7 +16,7 @@ import org.jspecify.annotations.Nullable;
 
 /**
  * Creates a circuit in the cluster, with the policy that the program has declared. Needs the gate's
- * lock. See "Registration" in docs/internals/protocol.md.
+ * lock. See "Register" in docs/internals/protocol.md.
  */
 public final class Registration {
   /**

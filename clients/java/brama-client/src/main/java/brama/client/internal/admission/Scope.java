@@ -5,7 +5,7 @@ import org.jspecify.annotations.Nullable;
 
 /**
  * Lets an inner call find its outer call. Each scope points to the one around it, and new threads
- * inherit this chain. A scope is open while its call runs. See "Limit" and "Probes" in
+ * inherit this chain. A scope is open while its call runs. See "Inner calls" and "Probes" in
  * docs/internals/protocol.md.
  *
  * <p>An asynchronous adapter <i>detaches</i> a call: it gives up the ticket while the work goes on.

@@ -61,14 +61,23 @@ final class Bodies {
 
     @Override
     public int read() throws IOException {
-      return stream.read(source::read);
+      return stream.read(source::read, !hasByte());
     }
 
     @Override
     public int read(byte[] buffer, int offset, int length) throws IOException {
       // Neither an empty nor an invalid read says anything about the dependency.
       Objects.checkFromIndexSize(offset, length, buffer.length);
-      return length == 0 ? 0 : stream.read(() -> source.read(buffer, offset, length));
+      return length == 0 ? 0 : stream.read(() -> source.read(buffer, offset, length), true);
+    }
+
+    /** With a timeout, a read that can block needs a thread, which is too slow for each byte. */
+    private boolean hasByte() {
+      try {
+        return source.available() > 0;
+      } catch (IOException closed) {
+        return false;
+      }
     }
 
     @Override

@@ -24,6 +24,7 @@ import brama.client.internal.admission.Cohort;
 import brama.client.internal.admission.Decide;
 import brama.client.internal.admission.Gate;
 import brama.client.internal.admission.Lane;
+import brama.client.internal.admission.Readiness.Stage;
 import brama.client.internal.admission.Scope;
 import brama.client.internal.admission.Ticket;
 import brama.client.internal.admission.context.Handle;
@@ -51,6 +52,9 @@ import org.jspecify.annotations.Nullable;
  * and records the outcome.
  */
 public final class Guard implements Circuit {
+  /** The state of a circuit and its readiness at one moment. */
+  public record Reading(Snapshot snapshot, Stage stage) {}
+
   private final Commands commands;
   private final Gate gate;
   private final ClientRuntime runtime;
@@ -455,18 +459,19 @@ public final class Guard implements Circuit {
 
   @Override
   public Snapshot snapshot() {
-    Snapshot healthy = laneSnapshot();
-    if (healthy != null) {
-      return healthy;
-    }
-    long now = runtime.stalls.now();
-    return gate.get(now, () -> gate.snapshot(now));
+    return read().snapshot();
   }
 
-  /** Returns null unless the circuit is healthy, and its last call has not failed. */
-  @Nullable Snapshot laneSnapshot() {
+  /**
+   * Lets an adapter show pauses, which a snapshot lacks: even a closed circuit can reject calls.
+   */
+  public Reading read() {
     Lane.Open lane = currentLane();
-    return lane == null ? null : lane.snapshot();
+    if (lane != null && lane.snapshot() != null) {
+      return new Reading(lane.snapshot(), Stage.READY);
+    }
+    long now = runtime.stalls.now();
+    return gate.get(now, () -> new Reading(gate.snapshot(now), gate.readiness.stage(now)));
   }
 
   private Lane.@Nullable Open currentLane() {
@@ -499,8 +504,16 @@ public final class Guard implements Circuit {
         : new ReadyWait(gate, runtime, handle, nanos).start();
   }
 
-  Pauses pauses() {
-    return new Pauses(this, gate, runtime);
+  /** Runs {@code listener} on the thread of the listeners after each change of the stage. */
+  public Subscription onStageChange(Runnable listener) {
+    gate.readiness.listeners.add(listener);
+    gate.refresh();
+    return () -> gate.readiness.listeners.remove(listener);
+  }
+
+  /** Runs {@code listener} on the thread of the listeners after so many nanoseconds. */
+  public void after(long delay, Runnable listener) {
+    runtime.threads.after(delay, () -> runtime.log.tell("a listener of " + gate.name, listener));
   }
 
   @Override

@@ -75,12 +75,16 @@ final class GuardedStream {
     var _ = idleSince == NEVER ? ticket.cancel() : ticket.succeed();
   }
 
-  /** Runs one read, whose result is negative at the end of the stream. */
-  <E extends Exception> int read(Work<Integer, E> source) throws E {
+  /** Runs one read, whose result is negative at the end. One that cannot block needs no timeout. */
+  <E extends Exception> int read(Work<Integer, E> source, boolean canBlock) throws E {
     idleSince = NEVER;
     ticket.resumeClock();
     try {
-      int result = ticket.inside(limit == NEVER ? source : () -> readInTime(source));
+      int result =
+          ticket.inside(
+              limit == NEVER || (!canBlock && timedOut == null)
+                  ? source
+                  : () -> readInTime(source));
       if (result < 0) {
         ticket.succeed();
       } else {
@@ -184,7 +188,7 @@ final class GuardedStream {
     }
 
     boolean fetch() {
-      return !next.isEmpty() || read(() -> source.tryAdvance(next::add) ? 0 : -1) == 0;
+      return !next.isEmpty() || read(() -> source.tryAdvance(next::add) ? 0 : -1, true) == 0;
     }
 
     @Override

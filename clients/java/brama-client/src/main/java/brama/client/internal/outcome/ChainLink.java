@@ -9,8 +9,8 @@ import org.jspecify.annotations.Nullable;
 
 /**
  * The facts of one exception in a chain of causes, with a link to the exception that wraps it. The
- * members of a group of errors share their outer links, so each exception is read once. See "A
- * chain" in protocol.md.
+ * members of a group of errors share their outer links, so each exception is read once. See "Facts"
+ * in protocol.md.
  */
 final class ChainLink {
   private static final int MAX_CODES = 4;

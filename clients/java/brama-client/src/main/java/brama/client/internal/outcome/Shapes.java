@@ -20,7 +20,7 @@ import org.jspecify.annotations.Nullable;
  * property that throws counts as absent.
  *
  * <p>An application's getter can have side effects, such as consuming a body. So the field behind
- * it is read instead. See "The search changes no error" in protocol.md.
+ * it is read instead. See "Facts" in protocol.md.
  */
 final class Shapes {
   /** A getter of a raw body can read it from the network. */

@@ -3,7 +3,7 @@ package brama.client.internal.admission.context;
 /**
  * Tells a gate whether its view is still current, and lets it ask for a newer one. The session
  * implements it with a stream or by polling. No method blocks or takes the lock of a gate. Times
- * are in nanoseconds. See "Sessions and streams" in docs/internals/protocol.md.
+ * are in nanoseconds. See "Watch" in docs/internals/protocol.md.
  */
 public interface ViewSource {
   /** Can cause a request for a view. Returns until when a call should wait for it, or 0. */

@@ -8,7 +8,7 @@ import org.jspecify.annotations.Nullable;
 /**
  * The state of the in-process circuit breaker that protects the dependency while the cluster cannot
  * decide. {@code Decide} admits calls by it, and the parts of {@code Recorder} open and close it.
- * Needs the gate's lock. See "Offline breaker" in docs/internals/protocol.md.
+ * Needs the gate's lock. See "Offline" in docs/internals/protocol.md.
  */
 public final class OfflineBreaker {
   public final RateWindow window = new RateWindow();

@@ -19,7 +19,7 @@ import org.jspecify.annotations.Nullable;
 /**
  * A view is the message in which a node tells a client how to treat a circuit: whether to admit
  * calls, when to report them, and how to decide offline. This is its parsed form, with times in
- * nanoseconds of this process's clock. See "Gates and views" in docs/internals/protocol.md.
+ * nanoseconds of this process's clock. See "Watch" in docs/internals/protocol.md.
  */
 public final class View implements ClassRules {
   public enum Admit {
