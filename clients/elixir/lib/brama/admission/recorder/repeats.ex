@@ -29,7 +29,7 @@ defmodule Brama.Admission.Recorder.Repeats do
 
     case published(permit.gate.pid) do
       {%{key: ^key} = outcome, repeats} ->
-        %{outcome | repeats: repeats}
+        %{outcome | repeats: put_elem(repeats, 0, :equal)}
 
       {_other, repeats} ->
         with %{kind: :failures} = outcome <- classify.() do
@@ -50,11 +50,15 @@ defmodule Brama.Admission.Recorder.Repeats do
   @spec count(Permit.t(), Outcome.t()) :: Status.t() | nil
   def count(%{slot_owner: nil} = permit, %{repeats: {kind, counter, budget, status}} = outcome) do
     # A success since the published failure has ended the consecutive failures.
-    if kind(outcome) == kind and not (Gate.has_successes?(permit.gate) or Permit.paused?(permit)) do
+    if (kind == :equal or kind(outcome) == kind) and
+         not (Gate.has_successes?(permit.gate) or Permit.paused?(permit)) do
       now = System.system_time(:millisecond)
-      last = {counter, %{outcome | key: nil, repeats: nil}, now}
+      # ETS copies the whole row for anything but an atom or a number, so `nil` stands for the
+      # published failure. Facts need the duration of the last one.
+      same? = kind == :equal and (outcome.facts == nil or outcome.duration_ms == nil)
+      last = if not same?, do: {counter, %{outcome | key: nil, repeats: nil}}
 
-      with true <- :ets.update_element(__MODULE__, permit.gate.pid, {3, last}),
+      with true <- :ets.update_element(__MODULE__, permit.gate.pid, [{3, last}, {4, now}]),
            count when count <= budget <- :atomics.add_get(counter, 1, 1) do
         count = status.failure_count + count
         %{status | failure_count: count, last_failure_time: now, reason: outcome.reason.term}
@@ -84,7 +88,7 @@ defmodule Brama.Admission.Recorder.Repeats do
          budget when budget != nil <- Enum.find(@budgets, safe?) do
       {outcome, counter} = {%{outcome | repeats: nil}, :atomics.new(1, [])}
       repeats = {kind(outcome), counter, budget, %{State.status(circuit) | reason: nil}}
-      :ets.insert(__MODULE__, {self(), {outcome.key && outcome, repeats}, nil})
+      :ets.insert(__MODULE__, {self(), {outcome.key && outcome, repeats}, nil, nil})
       put_in(circuit.reports.repeats, {counter, budget, outcome})
     else
       _ -> circuit
@@ -114,8 +118,8 @@ defmodule Brama.Admission.Recorder.Repeats do
 
     # A caller that has read an earlier counter can have replaced the last failure.
     case :ets.take(__MODULE__, self()) do
-      [{_, _, {^counter, last, time}}] -> {%{last | count: count}, time}
-      _ -> {%{first | count: count}, System.system_time(:millisecond)}
+      [{_, _, {^counter, last}, time}] -> {%{last | count: count}, time}
+      [{_, _, _, time}] -> {%{first | count: count}, time}
     end
   end
 
