@@ -179,12 +179,10 @@ export interface Taken {
 }
 
 /** What an item adds to the totals of a circuit. There, a stream counts at its end. */
-export function totalOf(
-  { summary, streams }: Pick<wire.Item | Item, "summary" | "streams">,
-  kind: Kind,
-): number {
+export function totalOf({ summary, streams }: wire.Item | Item, kind: Kind): number {
   const balance = kind === "successes" && streams ? (streams.completed ?? 0) - (streams.first_items ?? 0) : 0;
-  return (summary[kind] ?? 0) + balance;
+  const counts: Partial<Record<Kind, number>> = summary;
+  return (counts[kind] ?? 0) + balance;
 }
 
 function withoutZeros(counts: object): wire.Counts {
