@@ -11,34 +11,22 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::selector::Pattern;
 use crate::types::ids::Name;
+use crate::types::named_enum::named_enum;
 use crate::types::time::ClusterTime;
 
-/// What the owner of a token may do. Each role includes the ones before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum Role {
-    /// Read circuits, policies, events and metrics.
-    Observe,
-    /// Also register circuits, report outcomes, and get permits.
-    Report,
-    /// Also open, close and configure circuits.
-    Operate,
-    /// Also change members of the cluster and access rights.
-    Admin,
-}
-
-impl Role {
-    /// All roles, in their order.
-    pub const ALL: [Self; 4] = [Self::Observe, Self::Report, Self::Operate, Self::Admin];
-
-    /// The name on the command line, in JSON and in messages.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Observe => "observe",
-            Self::Report => "report",
-            Self::Operate => "operate",
-            Self::Admin => "admin",
-        }
+named_enum! {
+    /// What the owner of a token may do. Each role includes the ones before it.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[non_exhaustive]
+    pub enum Role {
+        /// Read circuits, policies, events and metrics.
+        Observe = "observe",
+        /// Also register circuits, report outcomes, and get permits.
+        Report = "report",
+        /// Also open, close and configure circuits.
+        Operate = "operate",
+        /// Also change members of the cluster and access rights.
+        Admin = "admin",
     }
 }
 

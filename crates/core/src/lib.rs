@@ -11,8 +11,9 @@
 // Values and switches that all parts use.
 pub mod feature_level;
 pub mod limits;
-pub mod mutants;
 pub mod types;
+
+pub mod mutants;
 
 // What a circuit shows, and what callers report.
 pub mod report;

@@ -11,102 +11,56 @@
 #[cfg(feature = "mutants")]
 use std::sync::OnceLock;
 
-/// An intended fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mutant {
-    /// The log confirms entries before they are on disk.
-    AckBeforeFlush,
-    /// The log is written but never synced.
-    NoFdatasync,
-    /// A node votes before its vote is on disk.
-    VoteNotSynced,
-    /// A report of an earlier generation counts for the current one.
-    NoGenerationCheck,
-    /// A batch that a session sends again is applied again.
-    NoSessionDedup,
-    /// Snapshots do not contain the sessions.
-    SessionsNotInSnapshot,
-    /// Installing a snapshot loses an event.
-    EventLostAtInstall,
-    /// The limit of probes applies to each node instead of the cluster.
-    PermitsPerNode,
-    /// The cluster time is the leader's wall clock.
-    WallClockTimers,
-    /// Every node removes a timer when it is due, instead of when its effect is applied.
-    TimerForgottenWhenDue,
-    /// A follower answers linearizable reads from its own state.
-    FollowerReads,
-    /// A leader answers linearizable reads without confirming its leadership with a majority.
-    LeaderReads,
-    /// A restarted node answers reads before it has applied all that it had applied before.
-    ReadsBeforeRecovery,
-    /// Progress messages contain the position of the node instead of the subscriber's.
-    ProgressAhead,
-    /// The events of a watch do not start at the revision of its snapshot.
-    WatchInTwoMoments,
-    /// A request that is not idempotent is retried although its result is unknown.
-    RetryOfUnknown,
-    /// Only the node that receives a request checks its token, and the leader does not.
-    NoLeaderTokenCheck,
-    /// A node claims a quorum although nothing is committed.
-    StallUnnoticed,
-    /// A new client waits for a silent node, and asks no other.
-    SilentNodeAwaited,
-    /// A change of the condition that no event tells is not recorded.
-    ConditionUntold,
+use crate::types::named_enum::named_enum;
+
+named_enum! {
+    /// An intended fault.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum Mutant {
+        /// The log confirms entries before they are on disk.
+        AckBeforeFlush = "ack-before-flush",
+        /// The log is written but never synced.
+        NoFdatasync = "no-fdatasync",
+        /// A node votes before its vote is on disk.
+        VoteNotSynced = "vote-not-synced",
+        /// A report of an earlier generation counts for the current one.
+        NoGenerationCheck = "no-generation-check",
+        /// A batch that a session sends again is applied again.
+        NoSessionDedup = "no-session-dedup",
+        /// Snapshots do not contain the sessions.
+        SessionsNotInSnapshot = "sessions-not-in-snapshot",
+        /// Installing a snapshot loses an event.
+        EventLostAtInstall = "event-lost-at-install",
+        /// The limit of probes applies to each node instead of the cluster.
+        PermitsPerNode = "permits-per-node",
+        /// The cluster time is the leader's wall clock.
+        WallClockTimers = "wall-clock-timers",
+        /// Every node removes a timer when it is due, instead of when its effect is applied.
+        TimerForgottenWhenDue = "timer-forgotten-when-due",
+        /// A follower answers linearizable reads from its own state.
+        FollowerReads = "follower-reads",
+        /// A leader answers linearizable reads without confirming its leadership with a majority.
+        LeaderReads = "leader-reads",
+        /// A restarted node answers reads before it has applied all that it had applied before.
+        ReadsBeforeRecovery = "reads-before-recovery",
+        /// Progress messages contain the position of the node instead of the subscriber's.
+        ProgressAhead = "progress-ahead",
+        /// The events of a watch do not start at the revision of its snapshot.
+        WatchInTwoMoments = "watch-in-two-moments",
+        /// A request that is not idempotent is retried although its result is unknown.
+        RetryOfUnknown = "retry-of-unknown",
+        /// Only the node that receives a request checks its token, and the leader does not.
+        NoLeaderTokenCheck = "no-leader-token-check",
+        /// A node claims a quorum although nothing is committed.
+        StallUnnoticed = "stall-unnoticed",
+        /// A new client waits for a silent node, and asks no other.
+        SilentNodeAwaited = "silent-node-awaited",
+        /// A change of the condition that no event tells is not recorded.
+        ConditionUntold = "condition-untold",
+    }
 }
 
 impl Mutant {
-    /// All mutants.
-    pub const ALL: [Self; 20] = [
-        Self::AckBeforeFlush,
-        Self::NoFdatasync,
-        Self::VoteNotSynced,
-        Self::NoGenerationCheck,
-        Self::NoSessionDedup,
-        Self::SessionsNotInSnapshot,
-        Self::EventLostAtInstall,
-        Self::PermitsPerNode,
-        Self::WallClockTimers,
-        Self::TimerForgottenWhenDue,
-        Self::FollowerReads,
-        Self::LeaderReads,
-        Self::ReadsBeforeRecovery,
-        Self::ProgressAhead,
-        Self::WatchInTwoMoments,
-        Self::RetryOfUnknown,
-        Self::NoLeaderTokenCheck,
-        Self::StallUnnoticed,
-        Self::SilentNodeAwaited,
-        Self::ConditionUntold,
-    ];
-
-    /// The name on the command line and in the variable `MUTANT`.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::AckBeforeFlush => "ack-before-flush",
-            Self::NoFdatasync => "no-fdatasync",
-            Self::VoteNotSynced => "vote-not-synced",
-            Self::NoGenerationCheck => "no-generation-check",
-            Self::NoSessionDedup => "no-session-dedup",
-            Self::SessionsNotInSnapshot => "sessions-not-in-snapshot",
-            Self::EventLostAtInstall => "event-lost-at-install",
-            Self::PermitsPerNode => "permits-per-node",
-            Self::WallClockTimers => "wall-clock-timers",
-            Self::TimerForgottenWhenDue => "timer-forgotten-when-due",
-            Self::FollowerReads => "follower-reads",
-            Self::LeaderReads => "leader-reads",
-            Self::ReadsBeforeRecovery => "reads-before-recovery",
-            Self::ProgressAhead => "progress-ahead",
-            Self::WatchInTwoMoments => "watch-in-two-moments",
-            Self::RetryOfUnknown => "retry-of-unknown",
-            Self::NoLeaderTokenCheck => "no-leader-token-check",
-            Self::StallUnnoticed => "stall-unnoticed",
-            Self::SilentNodeAwaited => "silent-node-awaited",
-            Self::ConditionUntold => "condition-untold",
-        }
-    }
-
     /// The mutant with this name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mutant| mutant.name() == name)

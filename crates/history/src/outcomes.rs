@@ -27,10 +27,10 @@ pub struct Outcomes {
     /// When the last report was applied.
     pub last_ms: u16,
     /// The outcomes, without late ones.
-    #[serde(with = "as_numbers")]
+    #[serde(with = "StoredSummary")]
     pub summary: Summary,
     /// What they added to the rates of the window.
-    #[serde(with = "as_numbers")]
+    #[serde(with = "StoredSample")]
     pub sample: Sample,
     /// The failures by class.
     pub classes: Vec<(Name, u64)>,
@@ -334,95 +334,25 @@ pub(crate) fn named_classes(classes: &[(Name, u64)], failures: u64) -> Option<&[
     (!classes.is_empty() && named >= failures).then_some(classes)
 }
 
-/// Stores summaries and samples as lists of numbers. Their own encoding depends on the feature
-/// level of the cluster.
-mod as_numbers {
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+/// The stored form of a summary. Its own encoding depends on the feature level of the cluster.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Summary")]
+struct StoredSummary {
+    successes: u64,
+    failures: u64,
+    leading_failures: u64,
+    longest_failures: u64,
+    trailing_failures: u64,
+    leading_successes: u64,
+    ignored: u64,
+    rejected: u64,
+    slow: u64,
+}
 
-    use brama_core::report::{Sample, Summary};
-
-    pub(super) trait Numbers {
-        type List: Serialize + for<'de> Deserialize<'de>;
-
-        fn to_numbers(&self) -> Self::List;
-        fn from_numbers(numbers: Self::List) -> Self;
-    }
-
-    impl Numbers for Summary {
-        type List = [u64; 9];
-
-        fn to_numbers(&self) -> [u64; 9] {
-            let Self {
-                failures,
-                successes,
-                leading_failures,
-                longest_failures,
-                trailing_failures,
-                leading_successes,
-                ignored,
-                rejected,
-                slow,
-            } = *self;
-            [
-                successes,
-                failures,
-                leading_failures,
-                longest_failures,
-                trailing_failures,
-                leading_successes,
-                ignored,
-                rejected,
-                slow,
-            ]
-        }
-
-        fn from_numbers(numbers: [u64; 9]) -> Self {
-            let [
-                successes,
-                failures,
-                leading_failures,
-                longest_failures,
-                trailing_failures,
-                leading_successes,
-                ignored,
-                rejected,
-                slow,
-            ] = numbers;
-            Self {
-                failures,
-                successes,
-                leading_failures,
-                longest_failures,
-                trailing_failures,
-                leading_successes,
-                ignored,
-                rejected,
-                slow,
-            }
-        }
-    }
-
-    impl Numbers for Sample {
-        type List = [u64; 3];
-
-        fn to_numbers(&self) -> [u64; 3] {
-            [self.calls, self.failures, self.slow]
-        }
-
-        fn from_numbers([calls, failures, slow]: [u64; 3]) -> Self {
-            Self {
-                calls,
-                failures,
-                slow,
-            }
-        }
-    }
-
-    pub(super) fn serialize<T: Numbers, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
-        value.to_numbers().serialize(serializer)
-    }
-
-    pub(super) fn deserialize<'de, T: Numbers, D: Deserializer<'de>>(deserializer: D) -> Result<T, D::Error> {
-        T::List::deserialize(deserializer).map(T::from_numbers)
-    }
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Sample")]
+struct StoredSample {
+    calls: u64,
+    failures: u64,
+    slow: u64,
 }

@@ -21,8 +21,9 @@ use crate::types::ids::{CircuitName, Name};
 use crate::types::shared_metadata::SharedMetadata;
 use crate::types::time::ClusterTime;
 
-/// The status of a circuit.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+/// The status of a circuit. The default is closed, with an empty name, no calls and the built-in
+/// policy.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct CircuitStatus {
     /// The name of the circuit.
     pub name: CircuitName,
@@ -118,53 +119,6 @@ pub struct CircuitStatus {
     /// because the condition also depends on the recent calls.
     #[serde(skip)]
     pub condition: Option<Condition>,
-}
-
-/// A closed circuit with an empty name, without calls, and with the built-in policy.
-impl Default for CircuitStatus {
-    fn default() -> Self {
-        Self {
-            name: CircuitName {
-                scope: None,
-                identifier: Name::default(),
-            },
-            state: StateName::Closed,
-            generation: 0,
-            failure_count: 0,
-            policy: EffectivePolicy::default(),
-            opened_at: None,
-            expires_at: None,
-            openings_in_a_row: 0,
-            last_success_at: None,
-            last_failure_at: None,
-            last_reason: None,
-            totals: Totals::default(),
-            registered_at: ClusterTime::ZERO,
-            changed_at: ClusterTime::ZERO,
-            metadata: SharedMetadata::default(),
-            revision: 0,
-            probes_in_flight: 0,
-            probe_successes: 0,
-            probe_failures: 0,
-            half_open_until: None,
-            ramp_ends_at: None,
-            window: None,
-            reporters: 0,
-            last_classes: Vec::new(),
-            slow_calls: 0,
-            mode: None,
-            slow_failures: 0,
-            incident: None,
-            shedding: None,
-            limit: None,
-            last_finding: None,
-            wrong_requests: 0,
-            client_errors: ClientErrors::default(),
-            unanswered: None,
-            failing_services: Vec::new(),
-            condition: None,
-        }
-    }
 }
 
 impl CircuitStatus {

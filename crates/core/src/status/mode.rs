@@ -10,42 +10,27 @@ use serde::{Deserialize, Serialize};
 
 use super::state::StateName;
 use crate::types::caller::Caller;
+use crate::types::named_enum::named_enum;
 use crate::types::time::ClusterTime;
 
-/// What decides about the calls through a circuit.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum Mode {
-    /// The state of the circuit.
-    #[default]
-    Normal,
-    /// No call passes, e.g. during maintenance.
-    ForcedOpen,
-    /// All calls pass, e.g. because the breaker is wrong.
-    ForcedClosed,
-    /// All calls pass, to try a policy before it has an effect.
-    MetricsOnly,
+named_enum! {
+    /// What decides about the calls through a circuit.
+    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[non_exhaustive]
+    pub enum Mode {
+        /// The state of the circuit.
+        #[default]
+        Normal = "normal",
+        /// No call passes, e.g. during maintenance.
+        ForcedOpen = "forced_open",
+        /// All calls pass, e.g. because the breaker is wrong.
+        ForcedClosed = "forced_closed",
+        /// All calls pass, to try a policy before it has an effect.
+        MetricsOnly = "metrics_only",
+    }
 }
 
 impl Mode {
-    /// All modes.
-    pub const ALL: [Self; 4] = [
-        Self::Normal,
-        Self::ForcedOpen,
-        Self::ForcedClosed,
-        Self::MetricsOnly,
-    ];
-
-    /// The name in filters, on the command line and in the documentation.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Normal => "normal",
-            Self::ForcedOpen => "forced_open",
-            Self::ForcedClosed => "forced_closed",
-            Self::MetricsOnly => "metrics_only",
-        }
-    }
-
     /// The mode with this name.
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mode| mode.name() == name)

@@ -32,7 +32,7 @@ pub type Name = SmolStr;
 /// `("a:b", "c")`.
 ///
 /// Names are sorted by scope, then by identifier. Names without a scope come first.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct CircuitName {
     /// `None` is different from every scope.
     pub scope: Option<Name>,

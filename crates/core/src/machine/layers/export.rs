@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
+use std::sync::LazyLock;
 
 use super::entry_plan::is_within;
 use crate::layers::Target;
@@ -41,16 +42,7 @@ impl Machine {
 
     /// The circuits that are registered, have an entry or have requested kept settings, by name.
     fn circuit_targets<'a>(&'a self, query: &'a ExportQuery) -> impl Iterator<Item = Target> + 'a {
-        static ALL: Selector = Selector {
-            scope: None,
-            identifier: None,
-            metadata: Vec::new(),
-            states: Vec::new(),
-            modes: Vec::new(),
-            conditions: Vec::new(),
-            idle_ms: 0,
-            removable: false,
-        };
+        static ALL: LazyLock<Selector> = LazyLock::new(Selector::default);
         let after = query.after.as_ref();
         let start = after.map_or(Bound::Unbounded, |name| {
             Bound::Excluded(Target::Circuit(name.clone()))
