@@ -137,12 +137,12 @@ impl Circuit {
         let mut evaluation = Evaluation::new(&self.table, replicated, tuning, now);
         evaluation.latency = self.adaptive.as_deref().map_or(0.0, Adaptive::latency);
         evaluation.has_regular_successes =
-            replicated.has_incidents_while_closed && self.incidents.has_regular_successes();
+            replicated.level.has_incidents_while_closed() && self.incidents.has_regular_successes();
 
         if replicated.state != StateName::Closed {
             evaluation.resume_after_opening();
             evaluation.order_probes();
-        } else if replicated.has_incidents_while_closed {
+        } else if replicated.level.has_incidents_while_closed() {
             evaluation.evaluate_closed(self.adaptive.as_deref_mut(), machine);
             self.incidents.evaluate_closed(&mut evaluation, machine);
         } else {

@@ -146,7 +146,7 @@ impl<'a> Evaluation<'a> {
 
     /// Whether sampling has begun so recently that this client has had no time to report.
     fn awaits_first_sample(&self, client: &Client) -> bool {
-        let Start::WithoutSampling(began_at) = self.table.run.start() else {
+        let Start::WithoutSampling(began_at) = self.table.run.start else {
             return false;
         };
         self.now < self.silence_ends(began_at, self.tuning.min_silence_ms)

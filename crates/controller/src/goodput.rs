@@ -46,40 +46,10 @@ struct Limits {
     incident: u64,
     before: Option<Goodput>,
     under: Successes,
-    clock: Stopwatch,
-}
-
-/// The time for which limits have applied.
-#[derive(Clone, Copy, Debug)]
-enum Stopwatch {
-    /// No limit applies now.
-    Paused { total_ms: u64 },
-    /// A limit applies, and those that have ended took `earlier_ms`.
-    Running { since: ClusterTime, earlier_ms: u64 },
-}
-
-impl Stopwatch {
-    fn elapsed_ms(self, now: ClusterTime) -> u64 {
-        match self {
-            Self::Paused { total_ms } => total_ms,
-            Self::Running { since, earlier_ms } => earlier_ms + since.ms_until(now),
-        }
-    }
-
-    fn start(&mut self, now: ClusterTime) {
-        if let Self::Paused { total_ms } = *self {
-            *self = Self::Running {
-                since: now,
-                earlier_ms: total_ms,
-            };
-        }
-    }
-
-    fn pause(&mut self, now: ClusterTime) {
-        *self = Self::Paused {
-            total_ms: self.elapsed_ms(now),
-        };
-    }
+    /// Since when the current limit applies. `None`: none does.
+    since: Option<ClusterTime>,
+    /// The time for which the earlier limits have applied.
+    earlier_ms: u64,
 }
 
 /// The successes of one adaptive circuit.
@@ -122,7 +92,7 @@ impl Meter {
         self.advance(at);
         self.recent[RECENT_SECONDS - 1] = self.recent[RECENT_SECONDS - 1].plus(added);
         if let Some(limits) = &mut self.limits
-            && let Stopwatch::Running { .. } = limits.clock
+            && limits.since.is_some()
         {
             limits.under = limits.under.plus(added);
         }
@@ -146,7 +116,7 @@ impl Meter {
 
     /// Learns whether a limit applies. Returns the figures if they say more than the incident does.
     pub(crate) fn follow(&mut self, circuit: &ControlledCircuit, now: ClusterTime) -> Option<LimitEffect> {
-        let incident = circuit.incident.filter(|_| circuit.describes_incidents);
+        let incident = circuit.incident.filter(|_| circuit.level.describes_incidents());
         self.limits
             .take_if(|limits| incident.is_none_or(|incident| incident.id != limits.incident));
         let incident = incident?;
@@ -160,14 +130,15 @@ impl Meter {
                 // A controller that has started during the incident has not seen that time.
                 before: self.recent(now).filter(|_| self.began_at < incident.started_at),
                 under: Successes::default(),
-                clock: Stopwatch::Paused { total_ms: 0 },
+                since: None,
+                earlier_ms: 0,
             }));
         }
         let limits = self.limits.as_mut()?;
-        let measured_ms = limits.clock.elapsed_ms(now);
+        let measured_ms = limits.earlier_ms + limits.since.map_or(0, |since| since.ms_until(now));
         match is_limited {
-            true => limits.clock.start(now),
-            false => limits.clock.pause(now),
+            true => limits.since = limits.since.or(Some(now)),
+            false => (limits.since, limits.earlier_ms) = (None, measured_ms),
         }
         let stored = incident.limit_effect.as_deref();
         let is_news = stored.is_none_or(|stored| measured_ms >= stored.under.measured_ms + MIN_MEASURED_MS);

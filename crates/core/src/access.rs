@@ -161,10 +161,14 @@ impl Tokens {
 
     /// The token with this name.
     pub fn get(&self, name: &str) -> Option<&Token> {
-        let position = self
+        self.sorted.get(self.position(name)?)
+    }
+
+    fn position(&self, name: &str) -> Option<usize> {
+        let found = self
             .sorted
-            .binary_search_by(|token| token.name.as_str().cmp(name));
-        self.sorted.get(position.ok()?)
+            .binary_search_by_key(&name, |token| token.name.as_str());
+        found.ok()
     }
 
     /// Adds a token whose name is new.
@@ -174,10 +178,7 @@ impl Tokens {
     }
 
     pub(crate) fn remove(&mut self, name: &str) -> Option<Token> {
-        let position = self
-            .sorted
-            .binary_search_by(|token| token.name.as_str().cmp(name));
-        Some(self.sorted.remove(position.ok()?))
+        Some(self.sorted.remove(self.position(name)?))
     }
 
     pub(crate) fn remove_expired(&mut self, now: ClusterTime) {

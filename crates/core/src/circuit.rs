@@ -52,7 +52,6 @@ use self::rules::jitter::{Draw, lengthened};
 use self::rules::rule_set::RuleSet;
 use self::rules::rule_state::{Ramp, RuleState};
 pub(crate) use self::rules::{MetRule, RuleEffect};
-pub(crate) use self::shown::ShownState;
 use crate::circuit::controls::Controls;
 use crate::circuit::policy_source::PolicySource;
 use crate::command::query::WindowFigures;

@@ -119,6 +119,16 @@ pub struct LayerChange {
 }
 
 impl LayerChange {
+    pub(crate) fn new(kind: LayerKind, owner: Name, change: PolicyChange) -> Self {
+        Self {
+            kind,
+            owner,
+            previous_owner: None,
+            change,
+            removed: false,
+        }
+    }
+
     /// The change of a layer without an owner, if the merged values do not show all of it.
     pub(crate) fn hidden(
         kind: LayerKind,
@@ -132,15 +142,8 @@ impl LayerChange {
         let hidden = old
             .differing(new)
             .without(before.merged().differing(&after.merged()));
-        (level.audits_layers() && !hidden.is_empty()).then(|| {
-            Box::new(Self {
-                kind,
-                owner: Name::default(),
-                previous_owner: None,
-                change: old.change_to(new),
-                removed: false,
-            })
-        })
+        (level.audits_layers() && !hidden.is_empty())
+            .then(|| Box::new(Self::new(kind, Name::default(), old.change_to(new))))
     }
 
     /// See [`Event::cost_bytes`](crate::event::Event::cost_bytes).

@@ -317,19 +317,15 @@ impl GlobalOptions {
 
     /// The options that are set, in the order of [`PolicyOption`].
     pub fn options(&self) -> Vec<PolicyOption> {
-        let set = [
-            (
-                PolicyOption::InactiveThreshold,
-                self.inactive_threshold_ms.is_some(),
-            ),
-            (PolicyOption::CleanupInterval, self.cleanup_interval_ms.is_some()),
-            (
-                PolicyOption::ConfiguredInactiveThreshold,
-                self.configured_inactive_threshold_ms.is_some(),
-            ),
+        let values = [
+            self.inactive_threshold_ms,
+            self.cleanup_interval_ms,
+            self.configured_inactive_threshold_ms,
         ];
-        set.into_iter()
-            .filter_map(|(option, is_set)| is_set.then_some(option))
+        let global = PolicyOption::ALL.into_iter().filter(|option| option.is_global());
+        global
+            .zip(values)
+            .filter_map(|(option, value)| value.and(Some(option)))
             .collect()
     }
 

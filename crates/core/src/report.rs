@@ -261,22 +261,21 @@ impl Summary {
     /// The summary of a single outcome.
     pub fn of(outcome: Outcome) -> Self {
         match outcome {
-            Outcome::Success => Self {
-                successes: 1,
-                leading_successes: 1,
-                ..Self::default()
-            },
-            Outcome::Failure => Self {
-                failures: 1,
-                leading_failures: 1,
-                longest_failures: 1,
-                trailing_failures: 1,
-                ..Self::default()
-            },
+            Outcome::Success => Self::of_successes(1),
+            Outcome::Failure => Self::of_failures(1),
             Outcome::Ignored => Self {
                 ignored: 1,
                 ..Self::default()
             },
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn of_successes(successes: u64) -> Self {
+        Self {
+            successes,
+            leading_successes: successes,
+            ..Self::default()
         }
     }
 

@@ -8,6 +8,7 @@ use brama_core::status::state::StateName;
 use brama_core::types::stalls::Stalls;
 use brama_proto::{convert, v1};
 
+use crate::audit::has_ended_incident;
 use crate::outcomes::Outcomes;
 use crate::slices::Slice;
 use crate::time::{MINUTE_MS, start_of, time_of};
@@ -136,10 +137,9 @@ impl Timeline {
 
 /// Whether the failures before an event are another story than those after it.
 fn ends_failures(event: &v1::Event) -> bool {
-    let ends_incident = (event.incident.as_ref()).is_some_and(|incident| incident.ended_at.is_some());
     let is_transition =
         event.previous_state != event.new_state || event.r#type() == v1::EventType::CircuitReset;
-    event.name.is_some() && (ends_incident || is_transition)
+    event.name.is_some() && (has_ended_incident(event) || is_transition)
 }
 
 /// Consecutive reports, with their times.

@@ -4,13 +4,13 @@
 //! it has lost some without an error.
 
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write as _};
+use std::io::Write as _;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
 use crate::records::MinuteHeader;
-use crate::store::StoreError;
+use crate::store::{StoreError, ignore_missing};
 use crate::time::{HOURS, hour_of};
 
 const FILE: &str = "day.json";
@@ -91,10 +91,8 @@ impl DayIndex {
     /// Removes the file, because the day changes.
     pub(crate) fn remove(folder: &Path) -> Result<(), StoreError> {
         let path = folder.join(FILE);
-        match fs::remove_file(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(StoreError::io("remove", path)(error)),
-            _ => Ok(()),
-        }
+        let removed = fs::remove_file(&path).or_else(ignore_missing);
+        removed.map_err(StoreError::io("remove", path))
     }
 }
 

@@ -57,15 +57,6 @@ pub(crate) struct DayStore {
     writer: Mutex<Writer>,
 }
 
-/// A minute of a circuit that is not packed yet.
-struct RunningCell<'a> {
-    /// Of the value that contains it.
-    key: &'a [u8],
-    minute: u32,
-    number: u32,
-    bytes: &'a [u8],
-}
-
 #[derive(Default)]
 struct Writer {
     /// The numbers of all circuits. Loaded before the first write.
@@ -90,24 +81,16 @@ impl DayStore {
             }
             Some(_) => {}
         }
-        let mut headers = BTreeMap::new();
-        let mut is_damaged = false;
-        database.range(
-            b"c",
-            b"d",
-            &mut |_, value| match decode::<Vec<MinuteHeader>>(value) {
-                Some(hour) => headers.extend(hour.into_iter().map(|header| (header.minute, header))),
-                None => is_damaged = true,
-            },
-        )?;
-        let mut indexed = BTreeSet::new();
-        database.range(b"j", b"k", &mut |_, value| match decode::<Vec<u32>>(value) {
-            Some(minutes) => indexed.extend(minutes),
-            None => is_damaged = true,
+        let (mut headers, mut indexed) = (BTreeMap::new(), BTreeSet::new());
+        let problem = "a list of minutes cannot be read";
+        database.range_checked((b"c", b"d"), problem, &mut |_, value| {
+            let hour: Vec<MinuteHeader> = decode(value)?;
+            headers.extend(hour.into_iter().map(|header| (header.minute, header)));
+            Some(())
         })?;
-        if is_damaged {
-            return Err(damaged("a list of minutes cannot be read"));
-        }
+        database.range_checked((b"j", b"k"), problem, &mut |_, value| {
+            decode::<Vec<u32>>(value).map(|minutes| indexed.extend(minutes))
+        })?;
         Ok(Self {
             day,
             database,
@@ -212,14 +195,13 @@ impl DayStore {
         for group in 0..groups as u32 {
             let mut keys = Vec::new();
             let mut hours: BTreeMap<u8, BTreeMap<u32, Cells>> = BTreeMap::new();
-            let end = running_key(group, hour, 0, 0);
-            self.running_cells(&running_key(group, 0, 0, 0), &end, &mut |cell| {
-                if keys.last().map(Vec::as_slice) != Some(cell.key) {
-                    keys.push(cell.key.to_vec());
+            let (from, to) = (running_key(group, 0, 0, 0), running_key(group, hour, 0, 0));
+            self.running_cells((&from, &to), |key, minute, number, bytes| {
+                if keys.last().map(Vec::as_slice) != Some(key) {
+                    keys.push(key.to_vec());
                 }
-                let circuits = hours.entry(hour_of(cell.minute)).or_default();
-                let cells = circuits.entry(cell.number).or_default();
-                cells.insert(cell.minute, cell.bytes.to_vec());
+                let circuits = hours.entry(hour_of(minute)).or_default();
+                circuits.entry(number).or_default().insert(minute, bytes.to_vec());
             })?;
             if keys.is_empty() {
                 continue;
@@ -234,9 +216,10 @@ impl DayStore {
             self.database.append(writes)?;
             has_changed = true;
         }
-        match has_changed {
-            true => self.database.flush(),
-            false => Ok(()),
+        if has_changed {
+            self.database.flush()
+        } else {
+            Ok(())
         }
     }
 
@@ -256,12 +239,9 @@ impl DayStore {
             .collect();
         let parts = parts(&cells, |(_, cell)| cell.len() + 4);
         let count = parts.len();
-        writes.extend(
-            parts
-                .into_iter()
-                .enumerate()
-                .map(|(part, cells)| (packed_key(number, hour, part as u8), Some(encoded(cells)))),
-        );
+        for (part, cells) in parts.into_iter().enumerate() {
+            writes.push((packed_key(number, hour, part as u8), Some(encoded(cells))));
+        }
         writes.extend((count..old_parts).map(|part| (packed_key(number, hour, part as u8), None)));
         Ok(())
     }
@@ -269,58 +249,39 @@ impl DayStore {
     /// The packed cells of a circuit from the first to the last hour, and the number of their
     /// parts.
     fn packed(&self, number: u32, first: u8, last: u8) -> Result<(Cells, usize), StoreError> {
-        let (mut cells, mut parts, mut is_damaged) = (Cells::new(), 0, false);
-        let end = packed_key(number, last + 1, 0);
+        let (mut cells, mut parts) = (Cells::new(), 0);
+        let (from, to) = (packed_key(number, first, 0), packed_key(number, last + 1, 0));
+        let problem = "an hour of a circuit cannot be read";
         self.database
-            .range(&packed_key(number, first, 0), &end, &mut |key, value| {
+            .range_checked((&from, &to), problem, &mut |key, value| {
                 parts += 1;
                 let hour = key.get(5).copied().unwrap_or_default();
-                match decode::<Vec<(u32, &[u8])>>(value) {
-                    Some(part) => cells.extend(
-                        part.into_iter()
-                            .map(|(minute, cell)| (self.day.hour(hour) + minute, cell.to_vec())),
-                    ),
-                    None => is_damaged = true,
+                for (minute, cell) in decode::<Vec<(u32, &[u8])>>(value)? {
+                    cells.insert(self.day.hour(hour) + minute, cell.to_vec());
                 }
+                Some(())
             })?;
-        match is_damaged {
-            true => Err(damaged("an hour of a circuit cannot be read")),
-            false => Ok((cells, parts)),
-        }
+        Ok((cells, parts))
     }
 
-    /// Calls `visit` with each cell that is not packed yet.
+    /// Calls `visit` with each cell that is not packed yet: the key of its value, its minute, the
+    /// number of its circuit, and its bytes.
     fn running_cells(
         &self,
-        from: &[u8],
-        to: &[u8],
-        visit: &mut dyn FnMut(RunningCell<'_>),
+        keys: (&[u8], &[u8]),
+        mut visit: impl FnMut(&[u8], u32, u32, &[u8]),
     ) -> Result<(), StoreError> {
-        let mut is_damaged = false;
-        self.database.range(from, to, &mut |key, value| {
+        let problem = "a minute cannot be read";
+        self.database.range_checked(keys, problem, &mut |key, value| {
             let &[_, _, _, hour, minute, _] = key else {
-                is_damaged = true;
-                return;
+                return None;
             };
             let minute = self.day.hour(hour) + u32::from(minute);
-            match decode::<Vec<(u32, &[u8])>>(value) {
-                Some(cells) => {
-                    for (number, bytes) in cells {
-                        visit(RunningCell {
-                            key,
-                            minute,
-                            number,
-                            bytes,
-                        });
-                    }
-                }
-                None => is_damaged = true,
+            for (number, bytes) in decode::<Vec<(u32, &[u8])>>(value)? {
+                visit(key, minute, number, bytes);
             }
-        })?;
-        match is_damaged {
-            true => Err(damaged("a minute cannot be read")),
-            false => Ok(()),
-        }
+            Some(())
+        })
     }
 
     /// The number of a circuit. `None`: it has nothing on this day.
@@ -346,11 +307,11 @@ impl DayStore {
         let (first_hour, last_hour) = (hour_of(first), hour_of(last));
         let mut cells = Cells::new();
         let group = number / GROUP;
-        let end = running_key(group, last_hour + 1, 0, 0);
+        let [from, to] = [first_hour, last_hour + 1].map(|hour| running_key(group, hour, 0, 0));
         // In this order, because packing moves cells from here to there.
-        self.running_cells(&running_key(group, first_hour, 0, 0), &end, &mut |cell| {
-            if cell.number == number {
-                cells.insert(cell.minute, cell.bytes.to_vec());
+        self.running_cells((&from, &to), |_, minute, circuit, bytes| {
+            if circuit == number {
+                cells.insert(minute, bytes.to_vec());
             }
         })?;
         cells.extend(self.packed(number, first_hour, last_hour)?.0);
@@ -488,9 +449,8 @@ impl DayStore {
         for (group, circuits) in groups {
             let mut running: FxHashMap<u32, Cells> = FxHashMap::default();
             let (from, to) = (running_key(group, hour, 0, 0), running_key(group, hour + 1, 0, 0));
-            self.running_cells(&from, &to, &mut |cell| {
-                let cells = running.entry(cell.number).or_default();
-                cells.insert(cell.minute, cell.bytes.to_vec());
+            self.running_cells((&from, &to), |_, minute, number, bytes| {
+                running.entry(number).or_default().insert(minute, bytes.to_vec());
             })?;
             for (number, key) in circuits {
                 let (mut cells, _) = self.packed(number, hour, hour)?;
@@ -630,18 +590,13 @@ impl MinuteCopy {
 
     /// Completes the minutes of which all records have arrived. Returns their number.
     pub(crate) fn finish(mut self) -> Result<u64, StoreError> {
-        let hash_of = |minute: &u32| self.hashes.get(minute).copied().unwrap_or_default();
-        let complete: Vec<_> = self
-            .headers
-            .values()
-            .filter(|header| hash_of(&header.minute) == header.hash)
-            .copied()
-            .collect();
-        let count = complete.len() as u64;
+        self.headers
+            .retain(|minute, header| self.hashes.get(minute).copied().unwrap_or_default() == header.hash);
+        let count = self.headers.len() as u64;
         if count > 0 {
             let _writer = self.store.writer.lock();
             self.store.append(self.additions.take())?;
-            self.store.add_headers(complete, [])?;
+            self.store.add_headers(self.headers.into_values(), [])?;
         }
         Ok(count)
     }

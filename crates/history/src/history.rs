@@ -34,15 +34,13 @@ use crate::day_index::DayIndex;
 use crate::lost_time::LostTimes;
 use crate::minute::MinuteRecord;
 use crate::recorder::Recorder;
-use crate::sled_store::SledStore;
-use crate::store::{Store, StoreError};
+use crate::store::{StoreError, days_in};
 use crate::time::Day;
 
 /// The history of a node.
 pub struct History {
     folder: PathBuf,
     cluster: ClusterId,
-    store: Box<dyn Store>,
     days: Mutex<BTreeMap<Day, Arc<Slot>>>,
     recording: Mutex<Recording>,
     /// Days before this one are not copied, because there is no space for them.
@@ -87,15 +85,13 @@ impl History {
     /// recorded before.
     pub fn open(folder: &Path, cluster: ClusterId) -> Result<Self, StoreError> {
         fs::create_dir_all(folder).map_err(StoreError::io("create", folder))?;
-        let store = SledStore::new(folder);
         let mut days = BTreeMap::new();
-        for day in store.days()? {
+        for day in days_in(folder)? {
             let state = SlotState {
                 index: DayIndex::read(&folder.join(day.to_string())),
                 ..SlotState::default()
             };
-            let state = Mutex::new(state);
-            days.insert(day, Arc::new(Slot { state }));
+            days.insert(day, Arc::new(Mutex::new(state)));
         }
         let audit_files = AuditFiles::new(folder, cluster);
         let history = Self {
@@ -106,7 +102,6 @@ impl History {
             rescuing: Mutex::default(),
             folder: folder.to_owned(),
             cluster,
-            store: Box::new(store),
             days: Mutex::new(days),
             recording: Mutex::new(Recording {
                 recorder: Recorder::after(0),
@@ -157,7 +152,7 @@ impl History {
         self.is_closed.store(true, Relaxed);
         let days: Vec<Arc<Slot>> = self.days.lock().values().cloned().collect();
         for slot in days {
-            slot.state.lock().store = None;
+            slot.lock().store = None;
         }
     }
 

@@ -54,17 +54,10 @@ fn at_once<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error
 
 /// The key of a circuit. The empty key stands for events of the whole cluster.
 pub fn circuit_key(name: Option<&CircuitName>) -> String {
-    match name {
-        None => String::new(),
-        Some(CircuitName {
-            scope: None,
-            identifier,
-        }) => identifier.to_string(),
-        Some(CircuitName {
-            scope: Some(scope),
-            identifier,
-        }) => format!("{scope}{SEPARATOR}{identifier}"),
-    }
+    name.map_or_else(String::new, |name| match &name.scope {
+        None => name.identifier.to_string(),
+        Some(scope) => format!("{scope}{SEPARATOR}{}", name.identifier),
+    })
 }
 
 /// The circuit of a key. `None`: the key stands for the whole cluster.
@@ -94,12 +87,9 @@ impl CircuitMinute {
             return self.with_slices(bytes);
         }
         // Many transitions, each with many classes.
-        let mut outcomes = self.outcomes.iter();
-        let merged = outcomes.next().map(|first| {
-            outcomes.fold(first.clone(), |mut merged, next| {
-                merged.add_inexactly(next);
-                merged
-            })
+        let merged = self.outcomes.iter().cloned().reduce(|mut merged, next| {
+            merged.add_inexactly(&next);
+            merged
         });
         let merged = Self {
             outcomes: merged.into_iter().collect(),
@@ -177,6 +167,11 @@ impl CircuitHash {
 }
 
 impl CircuitRecord {
+    pub(crate) fn empty(key: String) -> Self {
+        let (cell, events) = Default::default();
+        Self { key, cell, events }
+    }
+
     pub(crate) fn hash(&self) -> u64 {
         let hash = CircuitHash::of(&self.key);
         let events = self.events.iter();

@@ -78,18 +78,8 @@ impl<'a> Report<'a> {
     pub(crate) fn of(event: &'a Event) -> Option<Self> {
         let count = event.count;
         let counted = match event.kind {
-            EventKind::Success | EventKind::CallsReported => Summary {
-                successes: count,
-                leading_successes: count,
-                ..Summary::default()
-            },
-            EventKind::Failure => Summary {
-                failures: count,
-                leading_failures: count,
-                longest_failures: count,
-                trailing_failures: count,
-                ..Summary::default()
-            },
+            EventKind::Success | EventKind::CallsReported => Summary::of_successes(count),
+            EventKind::Failure => Summary::of_failures(count),
             _ => return None,
         };
         let details = event.details.as_deref();
@@ -120,12 +110,10 @@ impl<'a> Report<'a> {
             retry_after_ms: self.retry_after_ms.unwrap_or_default(),
             ..Slice::default()
         };
-        let (ended, ended_sample) = self.results.map_or((self.summary, self.sample), |results| {
-            (
-                results.summary,
-                results.sample.unwrap_or(results.summary.sample()),
-            )
-        });
+        let (ended, sample) = self
+            .results
+            .map_or((self.summary, Some(self.sample)), |own| (own.summary, own.sample));
+        let ended_sample = sample.unwrap_or(ended.sample());
         let (calls, calls_sample) = (self.summary.sample(), self.sample);
         if !self.late {
             return Slice {
@@ -158,15 +146,13 @@ impl<'a> Report<'a> {
 
 impl LateOutcomes {
     fn sample(self) -> Sample {
-        let Self {
-            successes,
-            failures,
-            slow,
-        } = self;
         Sample {
-            calls: successes.saturating_add(failures).saturating_add(slow),
-            failures,
-            slow,
+            calls: self
+                .successes
+                .saturating_add(self.failures)
+                .saturating_add(self.slow),
+            failures: self.failures,
+            slow: self.slow,
         }
     }
 }
@@ -262,21 +248,14 @@ impl Outcomes {
 
     fn count(&mut self, report: &Report<'_>) {
         self.last_ms = report.at_ms;
-        let Summary {
-            successes,
-            failures,
-            slow,
-            ignored,
-            rejected,
-            ..
-        } = report.summary;
+        let added = &report.summary;
         if report.late {
             let late = &mut self.late;
-            late.successes = late.successes.saturating_add(successes);
-            late.failures = late.failures.saturating_add(failures);
-            late.slow = late.slow.saturating_add(slow);
-            self.summary.ignored = self.summary.ignored.saturating_add(ignored);
-            self.summary.rejected = self.summary.rejected.saturating_add(rejected);
+            late.successes = late.successes.saturating_add(added.successes);
+            late.failures = late.failures.saturating_add(added.failures);
+            late.slow = late.slow.saturating_add(added.slow);
+            self.summary.ignored = self.summary.ignored.saturating_add(added.ignored);
+            self.summary.rejected = self.summary.rejected.saturating_add(added.rejected);
             return;
         }
         self.summary = self.summary.then(&report.summary);

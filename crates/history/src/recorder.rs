@@ -88,10 +88,7 @@ impl Recorder {
 
     /// Continues a minute from [`Recorder::checkpoint`]. `None`: it is damaged.
     pub fn resume(record: &MinuteRecord) -> Option<Self> {
-        let MinuteHeader {
-            minute, after, last, ..
-        } = record.header;
-        let mut running = Running::new(minute, after);
+        let mut running = Running::new(record.header.minute, record.header.after);
         for circuit in &record.circuits {
             let mut stored = [0_u16; 4];
             for (_, event) in &circuit.events {
@@ -114,7 +111,7 @@ impl Recorder {
         }
         running.lists.iter_mut().for_each(|list| list.sort_unstable());
         Some(Self {
-            position: last,
+            position: record.header.last,
             current: Current::Minute(running),
             repetition: None,
         })
@@ -208,15 +205,8 @@ impl Recorder {
             .filter(|record| !record.cell.is_empty() || !record.events.is_empty())
             .collect();
         let hash = circuits.iter().map(CircuitRecord::hash);
-        Some(MinuteRecord {
-            header: MinuteHeader {
-                minute: running.minute,
-                after: running.after,
-                last: self.position,
-                hash: hash.fold(0, u64::wrapping_add),
-            },
-            circuits,
-        })
+        let header = running.header(self.position, hash.fold(0, u64::wrapping_add));
+        Some(MinuteRecord { header, circuits })
     }
 
     /// Adds the newest events of the current minute that a query selects. Returns which revisions
@@ -245,18 +235,8 @@ impl Recorder {
             Some(name) => running.circuits.get(name),
         };
         let record = content.map(|content| content.record(circuit_key(name)));
-        let record = record.unwrap_or_else(|| CircuitRecord {
-            key: circuit_key(name),
-            cell: Vec::new(),
-            events: Vec::new(),
-        });
-        let header = MinuteHeader {
-            minute: running.minute,
-            after: running.after,
-            last: self.position,
-            hash: 0,
-        };
-        Some((header, record))
+        let record = record.unwrap_or_else(|| CircuitRecord::empty(circuit_key(name)));
+        Some((running.header(self.position, 0), record))
     }
 }
 
@@ -268,6 +248,15 @@ impl Running {
             circuits: FxHashMap::default(),
             cluster: RunningCircuit::default(),
             lists: Default::default(),
+        }
+    }
+
+    fn header(&self, last: u64, hash: u64) -> MinuteHeader {
+        MinuteHeader {
+            minute: self.minute,
+            after: self.after,
+            last,
+            hash,
         }
     }
 

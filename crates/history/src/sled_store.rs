@@ -4,15 +4,13 @@
 //! every call is guarded, and opening has a deadline.
 
 use std::any::Any;
-use std::fs;
-use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::store::{Database, Store, StoreError, Visit, Write, days_in};
+use crate::store::{Database, StoreError, Visit, Write};
 use crate::time::Day;
 
 /// A day opens in a fraction of a second.
@@ -25,57 +23,23 @@ const CACHE_BYTES: u64 = 4 * 1024 * 1024;
 /// One collection frees up to 512 objects, and a write replaces only a few.
 const WRITES_PER_COLLECTION: usize = 16;
 
-pub(crate) struct SledStore {
-    folder: PathBuf,
-}
-
 /// `None` only while it is dropped.
 struct SledDatabase(Option<sled::Db>);
 
-impl SledStore {
-    pub(crate) fn new(folder: &Path) -> Self {
-        Self {
-            folder: folder.to_owned(),
-        }
-    }
-
-    fn path(&self, day: Day) -> PathBuf {
-        self.folder.join(day.to_string())
-    }
-}
-
-impl Store for SledStore {
-    fn open(&self, day: Day) -> Result<Arc<dyn Database>, StoreError> {
-        let path = self.path(day);
-        let (send, opened) = mpsc::sync_channel(1);
-        let opening = thread::Builder::new().name("history-open".into());
-        let failed = StoreError::io("start a thread to open", path.clone());
-        // If it never ends, only this thread is lost.
-        drop(
-            opening
-                .spawn(move || {
-                    // The caller may have given up.
-                    let _ = send.send(open(&path));
-                })
-                .map_err(failed)?,
-        );
-        let database = opened
-            .recv_timeout(OPEN_TIMEOUT)
-            .map_err(|_| StoreError::TimedOut)??;
-        Ok(Arc::new(SledDatabase(Some(database))))
-    }
-
-    fn days(&self) -> Result<Vec<Day>, StoreError> {
-        days_in(&self.folder)
-    }
-
-    fn drop_day(&self, day: Day) -> Result<(), StoreError> {
-        let path = self.path(day);
-        match fs::remove_dir_all(&path) {
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(StoreError::io("remove", path)(error)),
-            _ => Ok(()),
-        }
-    }
+/// Opens the database of a day in this folder of days. Creates it if it does not exist.
+pub(crate) fn open_database(folder: &Path, day: Day) -> Result<Arc<dyn Database>, StoreError> {
+    let path = folder.join(day.to_string());
+    let (send, opened) = mpsc::sync_channel(1);
+    let opening = thread::Builder::new().name("history-open".into());
+    let failed = StoreError::io("start a thread to open", path.clone());
+    // If it never ends, only this thread is lost. The caller may have given up by its end.
+    opening
+        .spawn(move || _ = send.send(open(&path)))
+        .map_err(failed)?;
+    let database = opened
+        .recv_timeout(OPEN_TIMEOUT)
+        .map_err(|_| StoreError::TimedOut)??;
+    Ok(Arc::new(SledDatabase(Some(database))))
 }
 
 fn open(path: &Path) -> Result<sled::Db, StoreError> {
@@ -187,7 +151,7 @@ mod tests {
     #[test]
     fn large_batches_leave_no_backlog_of_replaced_pages() {
         let folder = tempfile::tempdir().expect("a folder");
-        let database = SledStore::new(folder.path()).open(Day::of(0)).expect("opened");
+        let database = open_database(folder.path(), Day::of(0)).expect("opened");
         let write_batch = |batch: u32| {
             let keys = (0..1000).map(|key| (1000 * batch + key).to_be_bytes().to_vec());
             let writes = keys.map(|key| (key, Some(vec![0; 20])));

@@ -3,7 +3,7 @@
 //! A tenth of a minute has up to [`MAX_PER_TENTH`] slices, and only one if hardly a call failed.
 //! The buckets of a window of whole minutes begin at such tenths, so no slice is in two of them.
 
-mod encoding;
+pub(crate) mod encoding;
 
 use brama_core::report::{Sample, Summary};
 

@@ -6,20 +6,8 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use crate::time::Day;
-
-/// The databases of all days.
-pub(crate) trait Store: Send + Sync {
-    /// Opens the database of a day. Creates it if it does not exist.
-    fn open(&self, day: Day) -> Result<Arc<dyn Database>, StoreError>;
-
-    fn days(&self) -> Result<Vec<Day>, StoreError>;
-
-    /// Removes a day with all its files. It must be closed, or its space is freed later.
-    fn drop_day(&self, day: Day) -> Result<(), StoreError>;
-}
 
 /// The database of a day. Dropping it closes it.
 pub(crate) trait Database: Send + Sync {
@@ -38,12 +26,32 @@ pub(crate) trait Database: Send + Sync {
         })
     }
 
+    /// As [`Database::range`]. If `visit` returns `None`, the day is damaged as `problem` says.
+    fn range_checked(
+        &self,
+        (from, to): (&[u8], &[u8]),
+        problem: &str,
+        visit: &mut Decode<'_>,
+    ) -> Result<(), StoreError> {
+        let mut is_damaged = false;
+        self.range(from, to, &mut |key, value| {
+            is_damaged |= visit(key, value).is_none()
+        })?;
+        match is_damaged {
+            true => Err(StoreError::Damaged(problem.to_owned())),
+            false => Ok(()),
+        }
+    }
+
     /// Gives everything that was written to the operating system.
     fn flush(&self) -> Result<(), StoreError>;
 }
 
 /// Gets a key and its value, and says whether it wants the next one.
 pub(crate) type Visit<'a> = dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a;
+
+/// Gets a key and its value. `None`: they cannot be decoded.
+pub(crate) type Decode<'a> = dyn FnMut(&[u8], &[u8]) -> Option<()> + 'a;
 
 /// A key and its new value.
 pub(crate) type Write = (Vec<u8>, Option<Vec<u8>>);
@@ -60,6 +68,14 @@ pub(crate) fn days_in(folder: &Path) -> Result<Vec<Day>, StoreError> {
     let mut days: Vec<Day> = days.collect();
     days.sort_unstable();
     Ok(days)
+}
+
+/// For `or_else`: it is no error that a file to remove or to move does not exist.
+pub(crate) fn ignore_missing(error: io::Error) -> io::Result<()> {
+    match error.kind() {
+        ErrorKind::NotFound => Ok(()),
+        _ => Err(error),
+    }
 }
 
 /// Errors of the system that the content of a day's folder causes. Others, such as a lack of file

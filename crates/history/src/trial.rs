@@ -146,14 +146,9 @@ impl Trial<'_> {
             ..Bootstrap::default()
         };
         let register = Register {
-            registrant: Default::default(),
-            name: self.current.name.clone(),
             policy: self.policy.clone(),
-            metadata: Default::default(),
             if_exists: IfExists::Keep,
-            knows_added_options: true,
-            is_restricted: false,
-            caller: Default::default(),
+            ..Register::new(self.current.name.clone())
         };
         let mut machine = Machine::new();
         for command in [

@@ -192,7 +192,7 @@ impl Outage {
         }
         let has_calls = all.successes + all.failures + all.ignored > 0 || new.begun > 0.0;
         if has_calls {
-            self.steps.on_calls(at);
+            self.steps.called_at = at;
         }
         // Clients report ignored calls late, and under any generation.
         if let Search::ProbeTraffic { cancelled } = &mut self.search
@@ -212,7 +212,7 @@ impl Outage {
             }
             Search::ProbeTraffic { cancelled } if cancelled.are_many() => self.begin_round(0, at),
             Search::Rotation { skipped_rounds }
-                if all.ignored > 0 && seconds(self.steps.paused_at(), at) > LONGEST_ROUND =>
+                if all.ignored > 0 && seconds(self.steps.paused_at, at) > LONGEST_ROUND =>
             {
                 self.begin_round(skipped_rounds + 1, at);
             }
@@ -336,7 +336,7 @@ impl Outage {
     /// The age by which the search slows down, in seconds. With quick failures, it changes only at
     /// a failure.
     fn search_age(&self, now: ClusterTime) -> f64 {
-        self.aging * self.age(if self.hangs() { now } else { self.steps.paused_at() })
+        self.aging * self.age(if self.hangs() { now } else { self.steps.paused_at })
     }
 
     /// The longest pause at a demand of `rate`, in seconds. It is no longer than the short open
@@ -353,8 +353,8 @@ impl Outage {
         };
         // The client of a round or a stream reports nothing while its calls run, but the others do.
         let quiet_from = match self.rotates() || self.breaks() {
-            true => self.steps.called_at().max(self.steps.rejected_at()),
-            false => self.steps.called_at(),
+            true => self.steps.called_at.max(self.steps.rejected_at),
+            false => self.steps.called_at,
         };
         let retry_ms = shed.shedding.stop_retry_after_ms(quiet_from);
         evaluation.met_shortly_before(quiet_from.plus_ms(retry_ms))

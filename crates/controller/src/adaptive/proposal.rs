@@ -66,7 +66,7 @@ impl Adaptive {
             return;
         };
         // Below feature level 11, a decision loses its wait.
-        let is_lost = !evaluation.circuit.stores_waits && !shed.shedding.rejects_calls();
+        let is_lost = !evaluation.circuit.level.has_shed_details() && !shed.shedding.rejects_calls();
         let own_wait = own
             .as_ref()
             .and_then(|own| own.shed.as_ref()?.wait)
@@ -146,7 +146,9 @@ impl Adaptive {
             }
         }
         let cause = match self.capacity {
-            _ if self.is_throttled && evaluation.circuit.follows_throttling => SheddingCause::Throttling,
+            _ if self.is_throttled && evaluation.circuit.level.follows_throttling() => {
+                SheddingCause::Throttling
+            }
             Some(_) => SheddingCause::Overload,
             None => SheddingCause::Outage,
         };
@@ -176,7 +178,7 @@ impl Adaptive {
                 evaluation.schedule(limit.next_step_at(fleet));
                 shed.rate = limit.rate;
                 shed.client_rate = demand.client_rate(limit.rate);
-                if evaluation.circuit.divides_limits {
+                if evaluation.circuit.level.divides_limits() {
                     let division = division::divide(limit, &self.usual_calls, fleet, evaluation, machine);
                     shed.division = division.map(Arc::new);
                 }

@@ -101,12 +101,8 @@ impl<'a> Evaluation<'a> {
     }
 
     fn rate_case(&self, waiting: &Waiting, split: &Split<'a>) -> Verdict<RateCase> {
-        let Split {
-            sick,
-            rest,
-            rate_of_all,
-            rate_of_rest,
-        } = split;
+        let Split { sick, rest, .. } = split;
+        let (rate_of_all, rate_of_rest) = (&split.rate_of_all, &split.rate_of_rest);
         let threshold = waiting.rule.threshold;
         let is_per_client = self.circuit.policy.window_per_client;
         let rest_is_calling = self.are_calling(rest.iter().copied());
@@ -150,13 +146,7 @@ impl<'a> Evaluation<'a> {
         rules.into_iter().find_map(|(kind, threshold)| {
             let rate = self.rate(kind, [client]);
             let is_met = self.is_met(&rate, threshold, 1) && self.healthy().any(|(other, _)| other != id);
-            is_met.then(|| DecidingRule {
-                kind,
-                class: None,
-                figure: rate.share(),
-                threshold,
-                calls: rate.calls.ceil() as u64,
-            })
+            is_met.then(|| DecidingRule::new(kind, rate.share(), threshold, rate.calls.ceil() as u64))
         })
     }
 

@@ -63,7 +63,7 @@ impl<'a> Evaluation<'a> {
         let expiry_ms = circuit
             .policy
             .opening_ms(1)
-            .filter(|_| circuit.follows_throttling);
+            .filter(|_| circuit.level.follows_throttling());
         is_blocked.then(|| match expiry_ms {
             Some(expiry_ms) => SingleClientOpening::ForStatedTime {
                 stated_ms: self.now.ms_until(run.retry_at).max(1),
@@ -104,15 +104,8 @@ impl<'a> Evaluation<'a> {
                 expiry_ms,
                 refusals,
             } => {
-                let rule = DecidingRule {
-                    kind: RuleKind::RetryAfter,
-                    class: None,
-                    figure: stated_ms as f64,
-                    threshold: expiry_ms as f64,
-                    calls: 0,
-                };
                 let action = Action::Open {
-                    rule: Some(rule),
+                    rule: Some(DecidingRule::of_retry_after(stated_ms, expiry_ms)),
                     period_ms: Some(stated_ms.min(expiry_ms)),
                 };
                 let inputs = [

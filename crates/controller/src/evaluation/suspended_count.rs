@@ -108,7 +108,7 @@ impl Evaluation<'_> {
     /// enough.
     fn may_begin_incident(&self) -> Verdict {
         let circuit = self.circuit;
-        let is_free = circuit.describes_incidents && circuit.incident.is_none() && !circuit.has_mode;
+        let is_free = circuit.level.describes_incidents() && circuit.incident.is_none() && !circuit.has_mode;
         if !is_free || circuit.suspended.len() < MIN_INCIDENT_CLIENTS {
             return Verdict::NotMet;
         }

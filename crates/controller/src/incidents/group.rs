@@ -51,7 +51,8 @@ const REPLACEMENT_LEAD_MS: u64 = 60_000;
 pub(super) struct Group {
     /// `None`: the whole fleet.
     pub(super) service: Option<Name>,
-    state: State,
+    /// Whether the incident of the circuit is that of this group. The group is removed after it.
+    has_incident: bool,
     /// The clients that were hit, and have neither succeeded nor left since. The last hit is last.
     victims: Vec<Victim>,
     /// The service of the last victim. Only its new processes replace the victims.
@@ -70,15 +71,6 @@ pub(super) struct Group {
     cured_at: ClusterTime,
     /// When a new process last had its first success.
     joined_at: ClusterTime,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
-enum State {
-    /// The group has had no incident.
-    #[default]
-    Measuring,
-    /// The incident of the circuit is that of this group. The group is removed after it.
-    Incident,
 }
 
 /// A time in which most calls are lost.
@@ -269,14 +261,14 @@ impl Group {
     }
 
     pub(super) fn has_incident(&self) -> bool {
-        self.state == State::Incident
+        self.has_incident
     }
 
     /// Whether the group has had no incident, and its clients can still continue their episode.
     pub(super) fn is_measuring(&self, evaluation: &Evaluation) -> bool {
         let is_recent =
             |victim: &Victim| evaluation.now < evaluation.silence_ends(victim.last_hit_at, MAX_OWN_PAUSE_MS);
-        self.state == State::Measuring && self.victims.last().is_some_and(is_recent)
+        !self.has_incident && self.victims.last().is_some_and(is_recent)
     }
 
     /// A circuit keeps the groups with the highest rank.
@@ -423,7 +415,7 @@ impl Group {
 
     /// Follows the incident of this group, and ends it if the harm is over.
     pub(super) fn evaluate_end(&mut self, evaluation: &mut Evaluation) {
-        if self.state == State::Measuring {
+        if !self.has_incident {
             self.enter_incident(evaluation);
         }
         // A client that leaves causes no report.
@@ -437,10 +429,10 @@ impl Group {
         evaluation.act(Action::EndIncident(ending), reason);
     }
 
-    /// The transition to [`State::Incident`]. If the incident began below feature level 13 and
-    /// before this controller, the suspended clients become its victims.
+    /// If the incident began below feature level 13 and before this controller, the suspended
+    /// clients become its victims.
     fn enter_incident(&mut self, evaluation: &Evaluation) {
-        self.state = State::Incident;
+        self.has_incident = true;
         if self.paired_at.is_some() {
             return;
         }

@@ -7,7 +7,7 @@ use brama_core::controller::observation::ReportedCalls;
 /// The failures since the last success of any caller.
 #[derive(Debug, Default)]
 pub(crate) struct FleetRun {
-    start: Start,
+    pub(crate) start: Start,
     /// The failures that the state machine counts.
     pub(crate) counted: u64,
     /// Whether the last failure was sampled. Successes are then reported as fast as failures.
@@ -47,10 +47,6 @@ pub(super) struct NewFailures {
 }
 
 impl FleetRun {
-    pub(crate) fn start(&self) -> Start {
-        self.start
-    }
-
     /// The time of the first failure. `None`: no call has failed yet.
     pub(crate) fn began_at(&self) -> Option<ClusterTime> {
         match self.start {

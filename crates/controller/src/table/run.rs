@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use brama_core::controller::observation::{AdaptiveCalls, ReportedCalls};
-use brama_core::event::{DecidingRule, RuleKind};
+use brama_core::event::DecidingRule;
 use brama_core::limits::MAX_CLASSES;
 use brama_core::status::shedding::MAX_PAUSE_MS;
 use brama_core::{ClusterTime, Name};
@@ -61,17 +61,6 @@ impl StrayCalls {
     }
 }
 
-/// The rule that a run of this length meets, whose last failures are those of `calls`.
-fn run_rule(calls: &ReportedCalls, length: u64) -> DecidingRule {
-    DecidingRule {
-        kind: (calls.class.as_ref()).map_or(RuleKind::MaxAttempts, |_| RuleKind::ClassAttempts),
-        class: calls.class.clone(),
-        figure: length as f64,
-        threshold: calls.limit as f64,
-        calls: 0,
-    }
-}
-
 impl Run {
     /// A run that begins at `at`. `successes` and `stray_calls` are the counts of the table.
     pub(super) fn new(successes: u64, stray_calls: StrayCalls, at: ClusterTime) -> Self {
@@ -101,7 +90,7 @@ impl Run {
         self.reason = calls.reason.clone().or(self.reason.take());
         let of_class = self.count_class(calls);
         if of_class >= calls.limit {
-            self.rule = Some(run_rule(calls, of_class));
+            self.rule = Some(DecidingRule::of_run(calls.class.as_ref(), of_class, calls.limit));
         }
     }
 

@@ -370,11 +370,8 @@ impl Circuit {
         if began_at < probes.offline_from.unwrap_or(self.changed_at) {
             return None;
         }
-        let calls = Sample {
-            calls: successes.into(),
-            ..Sample::default()
-        };
-        let (closed, _) = self.count_probes(&Summary::of_calls(&calls), None, rules, &None)?;
+        let calls = Summary::of_successes(successes.into());
+        let (closed, _) = self.count_probes(&calls, None, rules, &None)?;
         Some(closed)
     }
 
@@ -421,12 +418,7 @@ impl Circuit {
             }
         }
         let left = closes(summary.successes.saturating_sub(summary.leading_successes))?;
-        let rest = Summary {
-            successes: left,
-            leading_successes: left,
-            ..Summary::default()
-        };
-        Some((self.close(Cause::Probe, rules), rest))
+        Some((self.close(Cause::Probe, rules), Summary::of_successes(left)))
     }
 }
 

@@ -51,6 +51,13 @@ impl Circuit {
         }
     }
 
+    pub(crate) fn set_has_operator_options(&mut self, has_operator_options: bool) {
+        self.set_registration(Registration {
+            has_operator_options,
+            ..self.registration()
+        });
+    }
+
     /// The process that has declared the policy. `None`: it follows no deployment.
     pub(crate) fn declarer(&self) -> Option<&Declarer> {
         self.controls.as_ref()?.declarer.as_deref()

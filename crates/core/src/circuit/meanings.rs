@@ -52,14 +52,7 @@ impl Meanings {
             };
             let left = own.fold(*count, |left, group| left.saturating_sub(group.failures));
             counts.add(last, left, failures.total);
-            counts.add_routine(
-                &Finding {
-                    meaning: last,
-                    code: None,
-                },
-                Some(class),
-                left,
-            );
+            counts.add_routine(&Finding::unnamed(last), Some(class), left);
         }
         let without_facts =
             findings().fold(failures.total, |left, group| left.saturating_sub(group.failures));

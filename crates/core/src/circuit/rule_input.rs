@@ -331,12 +331,6 @@ impl<'a> RuleInput<'a> {
         rules: Rules<'_>,
     ) -> ReportedCalls {
         let (class, limit) = self.run_and_limit(rules);
-        let Summary {
-            slow,
-            ignored,
-            rejected,
-            ..
-        } = self.calls.summary;
         let [success_status, failure_status] = self.only_statuses();
         ReportedCalls {
             client: self.reporter.decides.then_some(self.reporter.id),
@@ -344,9 +338,9 @@ impl<'a> RuleInput<'a> {
             is_suspended: fleet.suspended.contains_key(&self.reporter.id),
             is_probe: item.permit.is_some(),
             summary: Summary {
-                slow,
-                ignored,
-                rejected,
+                slow: self.calls.summary.slow,
+                ignored: self.calls.summary.ignored,
+                rejected: self.calls.summary.rejected,
                 ..self.ended().summary
             },
             sampled: self.sampled().map(|sampled| sampled.sample()),
@@ -421,10 +415,7 @@ impl<'a> RuleInput<'a> {
 
 /// The responses that are client errors. Routine ones are not, nor those of an ignored class.
 fn wrong_responses(all: &ClientErrors, policy: &EffectivePolicy) -> Option<WrongResponses> {
-    let finding = Finding {
-        meaning: Meaning::WrongRequest,
-        code: None,
-    };
+    let finding = Finding::unnamed(Meaning::WrongRequest);
     let is_wrong = |(status, _): &(u16, u64)| {
         let class = status.to_string();
         let rule = class_entry(&policy.classes, &class, true).map(|(_, rule)| rule);

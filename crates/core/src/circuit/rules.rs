@@ -73,11 +73,7 @@ pub(crate) struct NewPause {
 impl NewPause {
     pub(super) fn of(client: u128, suspended: &Suspended) -> Self {
         Self {
-            met: MetRule {
-                rule: suspended.rule.clone(),
-                reporters: vec![client],
-                needs_worst: false,
-            },
+            met: MetRule::new(suspended.rule.clone(), vec![client]),
             ends_at: suspended.probe_at,
         }
     }
@@ -393,17 +389,8 @@ impl Circuit {
         if policy.min_reporters > 1 {
             reporters.add(input.reporter.id);
         }
-        Some(MetRule {
-            rule: DecidingRule {
-                kind: RuleKind::RetryAfter,
-                class: None,
-                figure: asked_ms as f64,
-                threshold: longest_expiry_ms(policy) as f64,
-                calls: 0,
-            },
-            reporters: distinct(reporters.all().iter().copied()),
-            needs_worst: false,
-        })
+        let rule = DecidingRule::of_retry_after(asked_ms, longest_expiry_ms(policy));
+        Some(MetRule::new(rule, distinct(reporters.all().iter().copied())))
     }
 
     /// Remembers the reporters that a rule found, until no rule finds any. Returns the rule if they
@@ -454,6 +441,14 @@ pub(super) fn run_limit(max_attempts: u32) -> u64 {
 }
 
 impl MetRule {
+    pub(super) fn new(rule: DecidingRule, reporters: Vec<u128>) -> Self {
+        Self {
+            rule,
+            reporters,
+            needs_worst: false,
+        }
+    }
+
     /// Whether the rule counts the failures of enough reporters.
     pub(super) fn opens(&self, policy: &EffectivePolicy) -> bool {
         policy.min_reporters <= 1
@@ -461,21 +456,13 @@ impl MetRule {
     }
 
     pub(super) fn of_run(class: Option<&Name>, length: u64, max: u64, reporters: &RunReporters) -> Self {
-        Self {
-            rule: Self::run_rule(class, length, max),
-            reporters: distinct(reporters.all().iter().copied()),
-            needs_worst: false,
-        }
+        Self::new(
+            Self::run_rule(class, length, max),
+            distinct(reporters.all().iter().copied()),
+        )
     }
 
-    /// The rule `max_attempts`, of a class or of all failures.
     pub(super) fn run_rule(class: Option<&Name>, length: u64, max: u64) -> DecidingRule {
-        DecidingRule {
-            kind: class.map_or(RuleKind::MaxAttempts, |_| RuleKind::ClassAttempts),
-            class: class.cloned(),
-            figure: length as f64,
-            threshold: max as f64,
-            calls: 0,
-        }
+        DecidingRule::of_run(class, length, max)
     }
 }

@@ -135,25 +135,13 @@ impl Circuit {
 
     /// The mode, and the state underneath. `None`: no mode is set.
     pub(crate) fn mode_status(&self) -> Option<ModeStatus> {
-        let ModeSetting {
-            mode,
-            set_at,
-            ends_at,
-            reason,
-            caller,
-        } = &**self.mode_setting()?;
-        let ShownState {
-            state,
-            opened_at,
-            expires_at,
-            reason: _,
-        } = self.own_state();
+        let (setting, own) = (self.mode_setting()?, self.own_state());
         Some(ModeStatus {
-            mode: *mode,
-            set_at: *set_at,
-            ends_at: *ends_at,
-            reason: reason.clone(),
-            caller: caller.clone(),
+            mode: setting.mode,
+            set_at: setting.set_at,
+            ends_at: setting.ends_at,
+            reason: setting.reason.clone(),
+            caller: setting.caller.clone(),
             replaced: self
                 .replaced_modes()
                 .map(|replaced| ReplacedMode {
@@ -163,9 +151,9 @@ impl Circuit {
                 })
                 .collect(),
             underlying: UnderlyingState {
-                state,
-                opened_at,
-                expires_at,
+                state: own.state,
+                opened_at: own.opened_at,
+                expires_at: own.expires_at,
                 changed_at: self.changed_at,
             },
         })

@@ -236,13 +236,7 @@ impl RuleState {
         Some(MetRule {
             needs_worst: sick.is_some(),
             reporters: sick.unwrap_or_else(|| self.window_reporters(kind, rules)),
-            rule: DecidingRule {
-                kind,
-                class: None,
-                figure,
-                threshold,
-                calls: figures.calls,
-            },
+            rule: DecidingRule::new(kind, figure, threshold, figures.calls),
         })
     }
 

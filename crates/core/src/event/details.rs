@@ -145,6 +145,33 @@ named_enum! {
     }
 }
 
+// For the crates of Brama. These constructors are not a stable API.
+#[doc(hidden)]
+impl DecidingRule {
+    pub fn new(kind: RuleKind, figure: f64, threshold: f64, calls: u64) -> Self {
+        Self {
+            kind,
+            class: None,
+            figure,
+            threshold,
+            calls,
+        }
+    }
+
+    /// The rule `max_attempts`, of a class or of all failures.
+    pub fn of_run(class: Option<&Name>, length: u64, max: u64) -> Self {
+        let kind = class.map_or(RuleKind::MaxAttempts, |_| RuleKind::ClassAttempts);
+        Self {
+            class: class.cloned(),
+            ..Self::new(kind, length as f64, max as f64, 0)
+        }
+    }
+
+    pub fn of_retry_after(asked_ms: u64, longest_ms: u64) -> Self {
+        Self::new(RuleKind::RetryAfter, asked_ms as f64, longest_ms as f64, 0)
+    }
+}
+
 impl EventDetails {
     /// `None` if there is nothing to say.
     pub(crate) fn boxed(self) -> Option<Box<Self>> {

@@ -194,37 +194,21 @@ impl Frozen {
             services: state.services.iter().len() as u64,
             candidates: state.candidates.clone(),
         };
-        write_record(&mut out, level, &head)?;
-        for profile in state.profiles.iter() {
-            write_record(&mut out, level, profile)?;
-        }
-        for token in state.tokens.iter() {
-            write_record(&mut out, level, token)?;
-        }
-        for webhook in state.webhooks.iter() {
-            write_record(&mut out, level, webhook)?;
-        }
-        for entry in &state.entries {
-            write_record(&mut out, level, &entry)?;
-        }
-        for kept in state.kept.after(None) {
-            write_record(&mut out, level, &kept)?;
-        }
-        for answers in state.answers.iter() {
-            write_record(&mut out, level, &answers)?;
-        }
-        for service in state.services.iter() {
-            write_record(&mut out, level, &service)?;
-        }
-        for (id, circuit) in circuits.iter() {
-            write_record(&mut out, level, &(id, &**circuit))?;
-        }
-        for (id, session) in sessions {
-            write_record(&mut out, level, &(id, &**session))?;
-        }
-        for event in state.events.older.after(0).chain(state.events.iter()) {
-            write_record(&mut out, level, event)?;
-        }
+        write_records(&mut out, level, [head])?;
+        write_records(&mut out, level, state.profiles.iter())?;
+        write_records(&mut out, level, state.tokens.iter())?;
+        write_records(&mut out, level, state.webhooks.iter())?;
+        write_records(&mut out, level, &state.entries)?;
+        write_records(&mut out, level, state.kept.after(None))?;
+        write_records(&mut out, level, state.answers.iter())?;
+        write_records(&mut out, level, state.services.iter())?;
+        write_records(&mut out, level, circuits.iter())?;
+        write_records(&mut out, level, sessions)?;
+        write_records(
+            &mut out,
+            level,
+            state.events.older.after(0).chain(state.events.iter()),
+        )?;
         let digest = out.hash.digest();
         out.inner.write_all(&digest.to_be_bytes())
     }
@@ -254,32 +238,19 @@ impl Frozen {
             candidates: head.candidates,
             ..ClusterState::default()
         };
-        let mut profiles = Vec::new();
-        for _ in 0..head.profiles {
-            profiles.push(read_record(&mut input, level)?);
-        }
-        let profiles = Profiles::restore(profiles);
-        state.profiles = profiles
-            .ok_or_else(|| SnapshotError::Damaged("a profile is not unique".into()))?
-            .into();
-        let mut tokens = Vec::new();
-        for _ in 0..head.tokens {
-            tokens.push(read_record(&mut input, level)?);
-        }
-        let tokens = Tokens::restore(tokens);
-        state.tokens = tokens
-            .ok_or_else(|| SnapshotError::Damaged("a token is not unique".into()))?
-            .into();
-        let mut webhooks = Vec::new();
-        for _ in 0..head.webhooks {
-            webhooks.push(read_record(&mut input, level)?);
-        }
-        state.webhooks = Webhooks::restore(webhooks)
-            .ok_or_else(|| SnapshotError::Damaged("a webhook is not unique".into()))?;
+        let profiles = (0..head.profiles).map(|_| read_record(&mut input, level));
+        let profiles = Profiles::restore(profiles.collect::<Result<_, _>>()?);
+        state.profiles = profiles.ok_or_else(|| damaged("a profile is not unique"))?.into();
+        let tokens = (0..head.tokens).map(|_| read_record(&mut input, level));
+        let tokens = Tokens::restore(tokens.collect::<Result<_, _>>()?);
+        state.tokens = tokens.ok_or_else(|| damaged("a token is not unique"))?.into();
+        let webhooks = (0..head.webhooks).map(|_| read_record(&mut input, level));
+        let webhooks = Webhooks::restore(webhooks.collect::<Result<_, _>>()?);
+        state.webhooks = webhooks.ok_or_else(|| damaged("a webhook is not unique"))?;
         for _ in 0..head.entries {
             let (target, entry) = read_record(&mut input, level)?;
             if state.entries.insert(target, entry).is_some() {
-                return Err(SnapshotError::Damaged("an entry is not unique".into()));
+                return Err(damaged("an entry is not unique"));
             }
         }
         for _ in 0..head.kept {
@@ -306,15 +277,13 @@ impl Frozen {
             circuit.share_mode(&mut last_mode);
             index.insert(&circuit.name, id);
             if !circuits.restore_circuit(id, circuit) {
-                return Err(SnapshotError::Damaged("a circuit is not unique".into()));
+                return Err(damaged("a circuit is not unique"));
             }
         }
         for _ in 0..head.sessions {
             let (id, session): (u128, Session) = read_record(&mut input, level)?;
             if !session.is_readable() {
-                return Err(SnapshotError::Damaged(
-                    "cannot decode the reply of a session".into(),
-                ));
+                return Err(damaged("cannot decode the reply of a session"));
             }
             state.sessions.insert(id, Arc::new(session));
         }
@@ -330,10 +299,9 @@ impl Frozen {
         let mut end = [0; 8];
         read_all(&mut input, &mut end)?;
         if u64::from_be_bytes(end) != digest {
-            return Err(SnapshotError::Damaged("wrong checksum".into()));
+            return Err(damaged("wrong checksum"));
         }
         // After the checksum: a damaged revision gets the same error as other damage.
-        let damaged = |problem: &str| SnapshotError::Damaged(problem.into());
         state.events = EventLog::restore(head.revision, events.into_iter()).map_err(damaged)?;
         if level.keeps_older_changes() {
             state
@@ -388,11 +356,21 @@ impl<T: Read> Read for Hashing<T> {
     }
 }
 
-fn write_record(out: &mut impl Write, level: FeatureLevel, value: &impl Serialize) -> io::Result<()> {
-    let bytes = feature_level::encode(level, value, Vec::new());
-    let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
-    out.write_all(&length.to_be_bytes())?;
-    out.write_all(&bytes)
+fn write_records(
+    out: &mut impl Write,
+    level: FeatureLevel,
+    values: impl IntoIterator<Item: Serialize>,
+) -> io::Result<()> {
+    values.into_iter().try_for_each(|value| {
+        let bytes = feature_level::encode(level, &value, Vec::new());
+        let length = u32::try_from(bytes.len()).map_err(io::Error::other)?;
+        out.write_all(&length.to_be_bytes())?;
+        out.write_all(&bytes)
+    })
+}
+
+fn damaged(problem: &str) -> SnapshotError {
+    SnapshotError::Damaged(problem.into())
 }
 
 /// Reads everything before the head, and returns the feature level.
@@ -401,7 +379,7 @@ fn read_start(input: &mut impl Read) -> Result<FeatureLevel, SnapshotError> {
     read_all(input, &mut start)?;
     let (magic, version) = start.split_at(8);
     if magic != MAGIC {
-        return Err(SnapshotError::Damaged("missing snapshot header".into()));
+        return Err(damaged("missing snapshot header"));
     }
     let [first, newest] = VERSIONS;
     match number(version) {
@@ -441,7 +419,7 @@ fn read_record<T: DeserializeOwned>(input: &mut impl Read, level: FeatureLevel) 
     }
     match feature_level::decode(level, &bytes) {
         Ok((value, [])) => Ok(value),
-        Ok(_) => Err(SnapshotError::Damaged("unexpected bytes in a record".into())),
+        Ok(_) => Err(damaged("unexpected bytes in a record")),
         Err(error) => Err(SnapshotError::Damaged(format!(
             "cannot decode a record ({error})"
         ))),
@@ -451,7 +429,7 @@ fn read_record<T: DeserializeOwned>(input: &mut impl Read, level: FeatureLevel) 
 /// Fills `bytes`. The end of the input is damage, not an I/O error.
 fn read_all(input: &mut impl Read, bytes: &mut [u8]) -> Result<(), SnapshotError> {
     input.read_exact(bytes).map_err(|error| match error.kind() {
-        io::ErrorKind::UnexpectedEof => SnapshotError::Damaged("unexpected end".into()),
+        io::ErrorKind::UnexpectedEof => damaged("unexpected end"),
         _ => SnapshotError::Io(error),
     })
 }

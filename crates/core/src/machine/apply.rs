@@ -154,7 +154,7 @@ impl Machine {
             self.digest.circuit(id, circuit.map(|circuit| &**circuit));
         }
         let state = &mut self.state;
-        if let Some(pending) = state.bulk.first() {
+        if let Some(pending) = state.bulk.pending.first() {
             self.digest.encoding(&(&pending.position, pending.status));
         }
         self.digest.words([state.hash, term, state.events.revision()]);

@@ -55,7 +55,7 @@ impl Machine {
         if let Some(status) = self.state.bulk.status(bulk.id) {
             return Ok(Reply::Bulk(status));
         }
-        let waiting = self.state.bulk.len();
+        let waiting = self.state.bulk.pending.len();
         if waiting >= MAX_BULK_COMMANDS {
             let limit = MAX_BULK_COMMANDS as u64;
             return Err(Refusal::TooManyBulkCommands { limit });
@@ -90,25 +90,23 @@ impl Machine {
 
     /// The number of bulk commands that are not done.
     pub fn bulk_commands(&self) -> u64 {
-        self.state.bulk.len() as u64
+        self.state.bulk.pending.len() as u64
     }
 
     /// The circuits that the steps of the command in progress have changed. 0: there is none.
     pub fn bulk_changes(&self) -> u64 {
-        self.state
-            .bulk
-            .first()
-            .map_or(0, |pending| pending.status.changed)
+        let current = self.state.bulk.pending.first();
+        current.map_or(0, |pending| pending.status.changed)
     }
 
     /// The time of the next step: now, while a command is not done.
     pub(super) fn bulk_due(&self) -> Option<ClusterTime> {
-        (self.state.bulk.len() > 0).then_some(self.state.time)
+        (!self.state.bulk.pending.is_empty()).then_some(self.state.time)
     }
 
     /// Applies the next step of the command in progress.
     pub(super) fn continue_bulk(&mut self) {
-        let Some(pending) = self.state.bulk.first() else {
+        let Some(pending) = self.state.bulk.pending.first() else {
             return;
         };
         let (bulk, started_at, mut status) = (pending.command.clone(), pending.started_at, pending.status);

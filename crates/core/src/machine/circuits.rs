@@ -152,9 +152,7 @@ impl Machine {
     /// Finds the profile of a circuit again if bindings have changed since it was found. This does
     /// not change the replicated state.
     pub(super) fn update_source(&mut self, id: CircuitId) {
-        let resolver = self
-            .resolver
-            .get_or_insert_with(|| PolicyResolver::new(&self.state));
+        let resolver = PolicyResolver::of(&mut self.resolver, &self.state);
         let circuit = self.circuits.get(id);
         let updated = circuit.and_then(|circuit| resolver.updated_source(circuit, &mut self.policies));
         if let Some(source) = updated {
@@ -197,12 +195,9 @@ impl Machine {
         let admitted = expires_at.is_some() || availability.state == StateName::Closed;
         Ok(Reply::Admission(Admission {
             admitted,
-            state: availability.state,
-            generation: availability.generation,
             permit: expires_at.map(|expires_at| (permit, expires_at)),
             retry_after_ms: availability.retry_after_ms.filter(|_| !admitted),
-            reason: availability.reason,
-            opened_at: availability.opened_at,
+            ..availability.into()
         }))
     }
 

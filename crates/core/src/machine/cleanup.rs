@@ -70,9 +70,7 @@ impl Machine {
             self.state.feature_level.removes_unused_circuits()
                 && stalls.deadline(since, threshold_ms(options, true)) <= now
         };
-        let resolver = self
-            .resolver
-            .get_or_insert_with(|| PolicyResolver::new(&self.state));
+        let resolver = PolicyResolver::of(&mut self.resolver, &self.state);
         let policies = &mut self.policies;
         let keeps_incidents = self.state.feature_level.keeps_idle_incidents();
         let mut is_healthy = |circuit: &Circuit| {

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::Machine;
 use super::policy_resolver::ResolvedPolicy;
 use super::report_events::record_decisions;
+use crate::FeatureLevel;
 use crate::circuit::fleet::Caller;
 use crate::circuit::fleet::suspended::Suspended;
 use crate::circuit::rules::jitter::Draw;
@@ -21,6 +22,8 @@ use crate::types::time::ClusterTime;
 /// What the controller reads of the replicated state of a circuit.
 #[derive(Debug)]
 pub struct ControlledCircuit<'a> {
+    /// The feature level of the cluster, which says what a decision can contain.
+    pub level: FeatureLevel,
     /// The state that it has by its policy.
     pub state: StateName,
     /// The generation of the circuit.
@@ -31,8 +34,6 @@ pub struct ControlledCircuit<'a> {
     pub has_built_in_expiry: bool,
     /// Whether a layer of the policy sets `max_attempts`. It then counts failures of any meaning.
     pub sets_max_attempts: bool,
-    /// Whether the feature level has the cause throttling, and openings for a `Retry-After`.
-    pub follows_throttling: bool,
     /// Set while a rule is met.
     pub waiting: Option<Waiting>,
     /// The end of its grace period.
@@ -47,20 +48,10 @@ pub struct ControlledCircuit<'a> {
     pub period_ms: Option<u64>,
     /// What it admits, and when that ends without another decision.
     pub shed: Option<&'a (Shed, ClusterTime)>,
-    /// Whether an order of probes applies during a stop.
-    pub exempts_from_stops: bool,
-    /// Whether `shed` keeps the wait of its decision.
-    pub stores_waits: bool,
-    /// Whether `shed` can have a division.
-    pub divides_limits: bool,
     /// The incident that lasts, with the counts of its start.
     pub incident: Option<&'a Incident>,
-    /// Whether the feature level has the actions for incidents.
-    pub describes_incidents: bool,
     /// Whether clients obey a mode in place of the decisions.
     pub has_mode: bool,
-    /// Whether the feature level has the incidents of lost calls and of client errors.
-    pub has_incidents_while_closed: bool,
     /// What its status says about unanswered calls.
     pub no_answers: Option<NoAnswers>,
     /// Whether its outage goes on until a success: see [`Shed::needs_success`].
@@ -123,18 +114,14 @@ impl Machine {
             circuit: id,
         };
         Some(ControlledCircuit {
+            level: self.state.feature_level,
             state,
             generation: circuit.generation,
             waiting: circuit.waiting(resolved.rules(self.state.feature_level, self.state.time, draw)),
             grace_ends_at: fleet.grace.map(|grace| grace.ends_at),
             shed: fleet.shed.as_deref(),
-            exempts_from_stops: self.state.feature_level.exempts_from_stops(),
-            stores_waits: self.state.feature_level.has_shed_details(),
-            divides_limits: self.state.feature_level.divides_limits(),
             incident: circuit.ongoing_incident().map(|ongoing| &ongoing.at_start),
-            describes_incidents: self.state.feature_level.describes_incidents(),
             has_mode: circuit.mode_setting().is_some(),
-            has_incidents_while_closed: self.state.feature_level.has_incidents_while_closed(),
             no_answers: fleet.no_answers.as_deref().copied(),
             needs_success: fleet.needs_success && fleet.outage.is_some(),
             is_throttled: self.state.feature_level.ends_throttling() && circuit.is_throttled(),
@@ -149,7 +136,6 @@ impl Machine {
             period_ms: fleet.period_ms.filter(|_| resolved.has_built_in_expiry),
             has_built_in_expiry: resolved.has_built_in_expiry,
             sets_max_attempts: resolved.sets_max_attempts,
-            follows_throttling: self.state.feature_level.follows_throttling(),
             policy: resolved.policy,
         })
     }
@@ -159,29 +145,25 @@ impl Machine {
         if circuit.is_none_or(|circuit| circuit.generation != decision.generation) {
             return;
         }
+        let id = decision.circuit;
         match &decision.action {
-            Action::FollowRelease(choice) => return self.follow_release(decision.circuit, choice),
-            Action::Remember(memory) => return self.remember(decision.circuit, memory),
+            Action::FollowRelease(choice) => return self.follow_release(id, choice),
+            Action::Remember(memory) => return self.remember(id, memory),
             Action::BeginSuspensionIncident(fleet) => {
-                return self.begin_closed_incident(decision.circuit, Trigger::Suspension(*fleet), None, None);
+                return self.begin_closed_incident(id, Trigger::Suspension(*fleet), None, None);
             }
             Action::BeginIncident {
                 trigger,
                 service,
                 status,
             } => {
-                return self.begin_closed_incident(
-                    decision.circuit,
-                    trigger.clone(),
-                    service.clone(),
-                    *status,
-                );
+                return self.begin_closed_incident(id, trigger.clone(), service.clone(), *status);
             }
-            Action::EndIncident(ending) => return self.end_closed_incident(decision.circuit, *ending),
-            Action::EndSuspensionIncident => return self.end_closed_incident(decision.circuit, None),
+            Action::EndIncident(ending) => return self.end_closed_incident(id, *ending),
+            Action::EndSuspensionIncident => return self.end_closed_incident(id, None),
             _ => {}
         }
-        self.change_by_rules(decision.circuit, |circuit, rules, events| {
+        self.change_by_rules(id, |circuit, rules, events| {
             let mut found = None;
             let opened = circuit.decide(&decision.action, rules, &mut found);
             let reason = match &decision.action {

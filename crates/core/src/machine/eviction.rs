@@ -107,7 +107,7 @@ impl Machine {
             || circuit.configured().is_some()
             || circuit.registration() != Registration::default()
             || (self.state.entries).contains_key(&Target::Circuit(circuit.name.clone()));
-        let mut bulks = self.state.bulk.pending().iter();
+        let mut bulks = self.state.bulk.pending.iter();
         allows_state && !has_settings && !bulks.any(|bulk| circuit.matches(&bulk.command.selector))
     }
 

@@ -148,24 +148,13 @@ impl Machine {
 
     /// Ends a permit whose probe was not reported in time.
     fn expire_probe(&mut self, id: CircuitId, generation: u64, permit: PermitId) {
-        let Some(circuit) = self.circuits.get(id) else {
+        let circuit = self.circuits.get(id).filter(|own| own.generation == generation);
+        let Some(State::HalfOpen { probes, .. }) = circuit.map(|circuit| &circuit.state) else {
             return;
         };
-        let State::HalfOpen { probes, .. } = &circuit.state else {
+        let Some(&deadline) = probes.permits.get(&permit).filter(|at| **at <= self.state.time) else {
             return;
         };
-        let now = self.state.time;
-        let Some(deadline) = probes
-            .permits
-            .get(&permit)
-            .copied()
-            .filter(|deadline| *deadline <= now)
-        else {
-            return;
-        };
-        if circuit.generation != generation {
-            return;
-        }
         self.expired_deadlines.push(deadline);
         let level = self.state.feature_level;
         self.change(id, |circuit, events| {

@@ -40,9 +40,7 @@ impl Machine {
         let mut next = None;
         let mut work = 0;
         let bindings = self.state.profiles.bindings();
-        let resolver = self
-            .resolver
-            .get_or_insert_with(|| PolicyResolver::new(&self.state));
+        let resolver = PolicyResolver::of(&mut self.resolver, &self.state);
         for (id, circuit) in self.circuits.iter_from(start) {
             if work >= MAX_WORK || outdated.len() == MAX_FIRE {
                 next = Some(id);
@@ -65,9 +63,7 @@ impl Machine {
     /// Updates the expiry of an open circuit to its current policy, and records the event.
     pub(super) fn update_expiry(&mut self, id: CircuitId) {
         self.update_source(id);
-        let resolver = self
-            .resolver
-            .get_or_insert_with(|| PolicyResolver::new(&self.state));
+        let resolver = PolicyResolver::of(&mut self.resolver, &self.state);
         let Some(circuit) = self.circuits.get(id) else {
             return;
         };

@@ -19,7 +19,6 @@ use std::sync::Arc;
 
 use super::Machine;
 use crate::circuit::Circuit;
-use crate::circuit::controls::Registration;
 use crate::command::Caller;
 use crate::event::{Cause, Event, EventDetails, EventKind};
 use crate::layers::{Field, Hiding, Layer, LayerChange, LayerKind, Layers, Settings, Target};
@@ -111,10 +110,7 @@ impl Machine {
             circuit.policy_source = source;
             circuit.remember_layers(layers);
             if by_registration {
-                circuit.set_registration(Registration {
-                    has_operator_options: false,
-                    ..circuit.registration()
-                });
+                circuit.set_has_operator_options(false);
             }
             let event = Event {
                 details: details.boxed(),

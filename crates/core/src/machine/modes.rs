@@ -17,16 +17,11 @@ impl Machine {
     pub(super) fn set_mode(&mut self, command: &SetMode) -> Answer {
         let id = self.require_or_restore(&command.name, &command.caller)?;
         let now = self.state.time;
-        let SetMode {
-            name: _,
-            mode,
-            duration_ms,
-            reason,
-            caller,
-        } = command;
-        let setting = mode_setting(*mode, [now, now], *duration_ms, reason, caller);
+        let (mode, duration_ms) = (command.mode, command.duration_ms);
+        let SetMode { reason, caller, .. } = command;
+        let setting = mode_setting(mode, [now, now], duration_ms, reason, caller);
         self.change(id, |circuit, _| circuit.active_at = now);
-        if self.would_change_mode(id, *mode, *duration_ms, reason) {
+        if self.would_change_mode(id, mode, duration_ms, reason) {
             self.change_mode(id, setting, Cause::Manual, reason.clone(), caller);
         }
         Ok(Reply::Changed {
@@ -64,14 +59,9 @@ impl Machine {
             return;
         };
         self.expired_deadlines.push(ends_at);
-        let circuit = self.circuits.get(id);
-        let returning = circuit
-            .and_then(|circuit| {
-                circuit
-                    .replaced_modes()
-                    .find(|mode| mode.holds_at(self.state.time))
-            })
-            .cloned();
+        let (circuit, now) = (self.circuits.get(id), self.state.time);
+        let returning = circuit.and_then(|circuit| circuit.replaced_modes().find(|mode| mode.holds_at(now)));
+        let returning = returning.cloned();
         let reason = returning.as_ref().and_then(|mode| mode.reason.clone());
         self.change_mode(id, returning, Cause::Expiry, reason, &Caller::default());
     }

@@ -93,6 +93,11 @@ impl PolicyResolver {
         }
     }
 
+    /// The resolver that a machine keeps in `cache`. Creates it if it was dropped.
+    pub(super) fn of<'a>(cache: &'a mut Option<Self>, state: &ClusterState) -> &'a mut Self {
+        cache.get_or_insert_with(|| Self::new(state))
+    }
+
     /// Finds the profile of a circuit again if bindings have changed since it was found. Then
     /// [`PolicyResolver::resolve`] can use the source of the circuit.
     pub(super) fn update_source(&self, circuit: &mut Circuit, policies: &mut PolicyInterner) {

@@ -2,7 +2,7 @@
 
 use super::{CircuitHealth, Machine};
 use crate::circuit::circuit_counts::CircuitCounts;
-use crate::circuit::{Circuit, ShownState, State};
+use crate::circuit::{Circuit, State};
 use crate::command::query::{Availability, CircuitStatus, Compacted, ListQuery};
 use crate::command::reply::Refusal;
 use crate::event::event_log::KeptEvent;
@@ -139,12 +139,8 @@ impl Machine {
     pub fn available(&self, name: &CircuitName, now: ClusterTime) -> Option<Availability> {
         let circuit = self.circuit(name)?;
         let ms_until = |deadline: ClusterTime| now.ms_until(deadline).max(1);
-        let ShownState {
-            state,
-            opened_at,
-            expires_at,
-            reason,
-        } = circuit.shown_state();
+        let shown = circuit.shown_state();
+        let state = shown.state;
         let (available, retry_after_ms) = match &circuit.state {
             _ if state == StateName::Closed => (true, None),
             State::HalfOpen { probes, .. } if state == StateName::HalfOpen => {
@@ -154,15 +150,15 @@ impl Machine {
                 let next_permit = permits.values().min().copied().map(ms_until);
                 (available, next_permit.filter(|_| !available))
             }
-            _ => (false, expires_at.map(ms_until)),
+            _ => (false, shown.expires_at.map(ms_until)),
         };
         Some(Availability {
             available,
             state,
             generation: circuit.generation,
             retry_after_ms,
-            reason,
-            opened_at,
+            reason: shown.reason,
+            opened_at: shown.opened_at,
         })
     }
 

@@ -77,11 +77,7 @@ impl Machine {
             && register.registrant != Registrant::Operator
             && self.state.feature_level.follows_by_default()
         {
-            let layers = Layers {
-                hand: Policy::clone(&kept.hand).into(),
-                file: self.file_of(&Target::Circuit(register.name.clone())),
-                code: Policy::clone(&kept.registered).into(),
-            };
+            let layers = self.layers_of_kept(&register.name, &kept);
             kept.hand = with_operator_values(&layers, &register.policy).policy.into();
         }
         let first = FirstSettings::new(kept, register, declarer.is_some());

@@ -140,9 +140,7 @@ impl Machine {
         likely_id: Option<CircuitId>,
     ) -> ItemReply {
         let (level, now, random) = (self.state.feature_level, self.state.time, self.random);
-        let resolver = self
-            .resolver
-            .get_or_insert_with(|| PolicyResolver::new(&self.state));
+        let resolver = PolicyResolver::of(&mut self.resolver, &self.state);
         let (policies, shared) = (&mut self.policies, &mut self.shared_reports);
         let mut events = EventRecorder::new(&mut self.state, &mut self.counters, &mut self.digest);
         let (mut outcomes, mut ignores_failures) = (item.summary, false);

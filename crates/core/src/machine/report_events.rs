@@ -7,10 +7,10 @@ use super::circuit_view::CircuitView;
 use crate::circuit::rules::reporters::WITHOUT_SESSION;
 use crate::circuit::{Circuit, MetRule, ReportEffect, RuleEffect, Rules, Transition};
 use crate::command::ReportItem;
-use crate::event::{Cause, DecidingRule, Event, EventDetails, EventKind, RuleKind, ShadowStates};
+use crate::event::{Cause, DecidingRule, Event, EventDetails, EventKind, ShadowStates};
 use crate::feature_level::FeatureLevel;
 use crate::policy::EffectivePolicy;
-use crate::report::{Order, ReportDetails, Summary};
+use crate::report::{Order, ReportDetails};
 use crate::status::mode::Mode;
 use crate::status::state::StateName;
 use crate::types::metadata::Metadata;
@@ -73,22 +73,16 @@ pub(super) fn record_outcomes(
     level: FeatureLevel,
     events: &mut EventRecorder<'_>,
 ) {
-    let Counted {
-        view,
-        late,
-        ignores_failures,
-    } = *counted;
+    let (view, ignores_failures) = (counted.view, counted.ignores_failures);
     let metadata = merged(&circuit.metadata, &item.metadata);
+    let failures = if ignores_failures {
+        0
+    } else {
+        item.summary.failures
+    };
     let mut outcomes = [
         (EventKind::Success, item.summary.successes),
-        (
-            EventKind::Failure,
-            if ignores_failures {
-                0
-            } else {
-                item.summary.failures
-            },
-        ),
+        (EventKind::Failure, failures),
     ];
     // The kind of the last outcome comes last.
     if item.summary.trailing_failures == 0 {
@@ -97,7 +91,7 @@ pub(super) fn record_outcomes(
     let mut details = if !level.has_event_details() {
         None
     } else {
-        let late = late && view.underlying != StateName::Open;
+        let late = counted.late && view.underlying != StateName::Open;
         report_details(item, late, ignores_failures, level)
     };
     for (kind, count) in outcomes {
@@ -216,18 +210,9 @@ fn report_details(
     ignores_failures: bool,
     level: FeatureLevel,
 ) -> Option<Box<EventDetails>> {
-    let Summary {
-        failures,
-        successes,
-        ignored,
-        rejected,
-        slow,
-        ..
-    } = item.summary;
-    let is_plain = (failures == 0 || (successes == 0 && !ignores_failures))
-        && ignored == 0
-        && rejected == 0
-        && slow == 0;
+    let calls = &item.summary;
+    let has_one_kind = calls.failures == 0 || (calls.successes == 0 && !ignores_failures);
+    let is_plain = has_one_kind && calls.ignored == 0 && calls.rejected == 0 && calls.slow == 0;
     if is_plain && !late && item.details.is_none() {
         return None;
     }
@@ -266,16 +251,14 @@ fn opening_details(
             ..rule_details(met)
         },
         // The only rule of this policy.
-        None => EventDetails {
-            rule: Some(Box::new(DecidingRule {
-                kind: RuleKind::MaxAttempts,
-                class: None,
-                figure: f64::from(transition.failure_count),
-                threshold: f64::from(policy.max_attempts),
-                calls: 0,
-            })),
-            ..EventDetails::default()
-        },
+        None => {
+            let rule =
+                DecidingRule::of_run(None, transition.failure_count.into(), policy.max_attempts.into());
+            EventDetails {
+                rule: Some(Box::new(rule)),
+                ..EventDetails::default()
+            }
+        }
     }
 }
 

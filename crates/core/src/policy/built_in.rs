@@ -1,4 +1,5 @@
-//! The values of options that are not set anywhere.
+//! The values of options that are not set anywhere, as far as other code needs them by name. The
+//! table of options has the others.
 
 use super::{Expiry, ExpiryStrategy, Window};
 use crate::status::state::StateName;
@@ -11,28 +12,14 @@ pub const EXPIRY: Expiry = Expiry::Ms(60_000);
 pub const EXPIRY_STRATEGY: ExpiryStrategy = ExpiryStrategy::Fixed;
 /// `max_expiry` is `expiry` times this factor.
 pub const MAX_EXPIRY_FACTOR: u64 = 10;
-/// See [`Policy::backoff_factor`](super::Policy::backoff_factor).
-pub const BACKOFF_FACTOR: f64 = 2.0;
-/// See [`Policy::half_open_max_probes`](super::Policy::half_open_max_probes).
-pub const HALF_OPEN_MAX_PROBES: u32 = 1;
-/// See [`Policy::half_open_successes`](super::Policy::half_open_successes).
-pub const HALF_OPEN_SUCCESSES: u32 = 1;
-/// See [`Policy::probe_timeout_ms`](super::Policy::probe_timeout_ms).
-pub const PROBE_TIMEOUT_MS: u64 = 30_000;
 /// See [`Policy::window`](super::Policy::window).
 pub const WINDOW: Window = Window::Ms(10_000);
 /// See [`Policy::minimum_calls`](super::Policy::minimum_calls).
 pub const MINIMUM_CALLS: u32 = 20;
 /// See [`Policy::slow_call_rate_threshold`](super::Policy::slow_call_rate_threshold).
 pub const SLOW_CALL_RATE_THRESHOLD: f64 = 1.0;
-/// See [`Policy::min_reporters`](super::Policy::min_reporters).
-pub const MIN_REPORTERS: u32 = 1;
-/// See [`Policy::half_open_failures`](super::Policy::half_open_failures).
-pub const HALF_OPEN_FAILURES: u32 = 1;
 /// See [`Policy::half_open_timeout_to`](super::Policy::half_open_timeout_to).
 pub const HALF_OPEN_TIMEOUT_TO: StateName = StateName::Open;
-/// See [`Policy::ramp_min`](super::Policy::ramp_min).
-pub const RAMP_MIN: f64 = 0.1;
 /// See [`GlobalOptions::inactive_threshold_ms`](super::GlobalOptions::inactive_threshold_ms).
 pub const INACTIVE_THRESHOLD_MS: u64 = 24 * 3600 * 1000;
 /// See [`GlobalOptions::cleanup_interval_ms`](super::GlobalOptions::cleanup_interval_ms).

@@ -39,16 +39,16 @@ options! {
         max_expiry_ms: u64;
     /// Progressive: factor from one open period to the next, 1.0 to 100.0
     BackoffFactor, backoff_factor(f64), Kind::Factor { max: 100 }, FIRST,
-        backoff_factor: f64 = built_in::BACKOFF_FACTOR;
+        backoff_factor: f64 = 2.0;
     /// Number of probes that may run at the same time while half-open, over all clients
     HalfOpenMaxProbes, half_open_max_probes(u32), Kind::Count { max: MAX_PROBES }, FIRST,
-        half_open_max_probes: u32 = built_in::HALF_OPEN_MAX_PROBES;
+        half_open_max_probes: u32 = 1;
     /// Number of successful probes that closes the circuit
     HalfOpenSuccesses, half_open_successes(u32), Kind::Count { max: MAX_HALF_OPEN_SUCCESSES }, FIRST,
-        half_open_successes: u32 = built_in::HALF_OPEN_SUCCESSES;
+        half_open_successes: u32 = 1;
     /// How long to wait for the report of a probe before another one may take its place
     ProbeTimeout, probe_timeout(Duration), Kind::Duration, FIRST,
-        probe_timeout_ms: u64 = built_in::PROBE_TIMEOUT_MS;
+        probe_timeout_ms: u64 = 30_000;
     /// The calls over which rates and counts are computed, e.g. 10s or "100 calls"
     Window, window, Kind::Window, THIRD,
         window: Window = built_in::WINDOW;
@@ -72,7 +72,7 @@ options! {
         slow_as_failure: bool = false;
     /// Number of clients that must report the failures, 1 to 16
     MinReporters, min_reporters(u32), Kind::Count { max: MAX_REPORTERS }, THIRD,
-        min_reporters: u32 = built_in::MIN_REPORTERS;
+        min_reporters: u32 = 1;
     /// Number of failures in a row of an error class that opens the circuit, or off, or
     /// ignored, or none to remove its rule; may be repeated, and other classes keep their
     /// rules (--class none removes all)
@@ -80,7 +80,7 @@ options! {
         classes: ClassRules = ClassRules::new();
     /// Number of failed probes that opens a half-open circuit again
     HalfOpenFailures, half_open_failures(u32), Kind::Count { max: MAX_HALF_OPEN_SUCCESSES }, THIRD,
-        half_open_failures: u32 = built_in::HALF_OPEN_FAILURES;
+        half_open_failures: u32 = 1;
     /// How long the circuit can be half-open, or off
     HalfOpenTimeout, half_open_timeout(Duration), Kind::DurationOrOff, THIRD,
         half_open_timeout_ms: u64 = 0;
@@ -92,7 +92,7 @@ options! {
         ramp_duration_ms: u64 = 0;
     /// The share of the calls at the start of the ramp, e.g. 10%
     RampMin, ramp_min(f64), Kind::Rate, THIRD,
-        ramp_min: f64 = built_in::RAMP_MIN;
+        ramp_min: f64 = 0.1;
     /// Lengthens each open period by a random part of itself, up to this share, or off
     ExpiryJitter, expiry_jitter(f64), Kind::RateOrOff, THIRD,
         expiry_jitter: f64 = 0.0;

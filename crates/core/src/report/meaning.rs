@@ -126,7 +126,7 @@ impl Finding {
         }
     }
 
-    fn unnamed(meaning: Meaning) -> Self {
+    pub(crate) fn unnamed(meaning: Meaning) -> Self {
         Self { meaning, code: None }
     }
 }

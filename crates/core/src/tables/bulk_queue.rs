@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::bulk::{Bulk, BulkStatus, KeptCounts};
+use crate::command::bulk::{Bulk, BulkStatus};
 use crate::types::ids::{CircuitId, CircuitName};
 use crate::types::time::ClusterTime;
 
@@ -14,7 +14,8 @@ const MAX_RESULTS: usize = 64;
 /// Bulk commands, in the order in which they were applied. One is in progress at a time.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct BulkQueue {
-    pending: Vec<PendingBulk>,
+    /// The commands that are not done. The first one is in progress.
+    pub(crate) pending: Vec<PendingBulk>,
     results: Vec<BulkStatus>,
 }
 
@@ -31,30 +32,8 @@ pub(crate) struct PendingBulk {
 }
 
 impl BulkQueue {
-    /// The number of commands that are not done.
-    pub(crate) fn len(&self) -> usize {
-        self.pending.len()
-    }
-
     pub(crate) fn push(&mut self, command: PendingBulk) {
         self.pending.push(command);
-    }
-
-    /// The command in progress.
-    pub(crate) fn first(&self) -> Option<&PendingBulk> {
-        self.pending.first()
-    }
-
-    /// All commands that are not done, in their order.
-    pub(crate) fn pending(&self) -> &[PendingBulk] {
-        &self.pending
-    }
-
-    /// Sets [`BulkStatus::kept`] of the command with this index in [`BulkQueue::pending`].
-    pub(crate) fn set_kept_counts(&mut self, index: usize, counts: KeptCounts) {
-        if let Some(pending) = self.pending.get_mut(index) {
-            pending.status.kept = counts;
-        }
     }
 
     /// Updates the command in progress. If it is done, the next one begins.

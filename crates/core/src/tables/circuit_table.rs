@@ -160,9 +160,7 @@ impl CircuitTable {
         Self {
             index: Some(NameIndex::new(&circuits.by_name)),
             timers,
-            scope_counts: ScopeCounts::default(),
-            idle: None,
-            circuits,
+            ..Self::read_only(circuits)
         }
     }
 

@@ -8,10 +8,12 @@ use std::time::Instant;
 use brama_core::event::Event;
 use brama_proto::v1;
 
+use super::days::retry_after_damage;
 use super::{History, StoredHistory};
 use crate::audit::{AuditPage, AuditQuery};
 use crate::day_store::DayStore;
 use crate::minute::{CircuitMinute, circuit_key, circuit_name};
+use crate::revision_index::Entry;
 use crate::store::StoreError;
 use crate::time::{Day, minute_of};
 
@@ -67,12 +69,7 @@ impl History {
             if first.is_some_and(|first| first >= query.before_revision) {
                 continue;
             }
-            let mut read = || self.with_day(day, false, |store| add_minutes(&mut audit, query, store));
-            match read() {
-                // The day has begun anew.
-                Err(error) if error.means_damage() => read(),
-                result => result,
-            }?;
+            retry_after_damage(|| self.with_day(day, false, |store| add_minutes(&mut audit, query, store)))?;
             if !days.is_empty() && Instant::now() >= page_end {
                 audit.begin_at(first.unwrap_or_default());
             }
@@ -116,12 +113,9 @@ fn add_minutes(page: &mut AuditPage, query: &AuditQuery, store: &DayStore) -> Re
             page.add_stored(query, Some(&name), revision, event)
         });
     }
-    store.search(query.list(), first..=last, query.before_revision, &mut |(
-        revision,
-        key,
-        event,
-    )| {
+    let mut add = |(revision, key, event): Entry<'_>| {
         page.add_stored(query, circuit_name(key).as_ref(), revision, event);
         page.next_before_revision()
-    })
+    };
+    store.search(query.list(), first..=last, query.before_revision, &mut add)
 }

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use super::History;
 use crate::day_index::DayIndex;
 use crate::day_store::DayStore;
+use crate::sled_store::open_database;
 use crate::store::StoreError;
 use crate::time::Day;
 
@@ -18,10 +19,7 @@ use crate::time::Day;
 const MAX_OPEN_DAYS: usize = 3;
 
 /// A day that has a folder.
-#[derive(Default)]
-pub(super) struct Slot {
-    pub(super) state: Mutex<SlotState>,
-}
+pub(super) type Slot = Mutex<SlotState>;
 
 #[derive(Default)]
 pub(super) struct SlotState {
@@ -68,7 +66,7 @@ impl History {
         match result {
             Ok(value) => Ok(Some(value)),
             Err(error) => {
-                slot.state.lock().store = None;
+                slot.lock().store = None;
                 if error.means_damage() {
                     self.replace(day, &error);
                 }
@@ -83,7 +81,7 @@ impl History {
         let mut open: Vec<(Option<Instant>, Day, Arc<Slot>)> = Vec::new();
         for (day, slot) in days {
             // Somebody uses it otherwise.
-            let used_at = slot.state.try_lock().and_then(|state| {
+            let used_at = slot.try_lock().and_then(|state| {
                 let is_closable = state.index.is_some() && state.store.is_some();
                 is_closable.then_some(state.used_at)
             });
@@ -92,7 +90,7 @@ impl History {
         open.sort_unstable_by_key(|(used_at, day, _)| (*used_at, *day));
         let surplus = open.len().saturating_sub(MAX_OPEN_DAYS);
         for (_, day, slot) in open.into_iter().take(surplus) {
-            let Some(mut state) = slot.state.try_lock() else {
+            let Some(mut state) = slot.try_lock() else {
                 continue;
             };
             let is_used = |store: &Arc<DayStore>| Arc::strong_count(store) > 1;
@@ -109,7 +107,7 @@ impl History {
     }
 
     pub(super) fn open_day(&self, day: Day, slot: &Slot) -> Result<Arc<DayStore>, StoreError> {
-        let mut state = slot.state.lock();
+        let mut state = slot.lock();
         state.used_at = Some(Instant::now());
         if let Some(store) = &state.store {
             return Ok(store.clone());
@@ -117,7 +115,11 @@ impl History {
         if self.is_closed.load(Relaxed) {
             return Err(StoreError::Closed);
         }
-        let store = Arc::new(DayStore::new(day, self.store.open(day)?, self.cluster)?);
+        let store = Arc::new(DayStore::new(
+            day,
+            open_database(&self.folder, day)?,
+            self.cluster,
+        )?);
         if state.index.as_ref().is_some_and(|index| *index != store.index()) {
             return Err(StoreError::Damaged(
                 "its minutes are not those of its checksum file".to_owned(),
@@ -126,6 +128,16 @@ impl History {
         state.store = Some(store.clone());
         state.files = files(&self.path(day));
         Ok(store)
+    }
+}
+
+/// Repeats `work` once after an error that means damage, because the day has begun anew then.
+pub(super) fn retry_after_damage<T>(
+    mut work: impl FnMut() -> Result<T, StoreError>,
+) -> Result<T, StoreError> {
+    match work() {
+        Err(error) if error.means_damage() => work(),
+        result => result,
     }
 }
 

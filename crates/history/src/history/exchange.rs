@@ -90,7 +90,7 @@ impl History {
     /// A closed day changes, until [`History::maintain`] closes it again.
     pub(super) fn reopen(&self, day: Day) -> Result<(), StoreError> {
         if let Some(slot) = self.slot(day) {
-            slot.state.lock().index = None;
+            slot.lock().index = None;
         }
         DayIndex::remove(&self.path(day))
     }

@@ -1,5 +1,6 @@
 //! Keeps the limits of the history, and finds damage.
 
+use std::fs;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -8,7 +9,7 @@ use brama_core::ClusterTime;
 
 use super::days::{Slot, files};
 use super::{History, Usage};
-use crate::store::StoreError;
+use crate::store::{StoreError, ignore_missing};
 use crate::time::{Day, minute_of};
 
 /// How long a day stays open after it was read.
@@ -40,7 +41,7 @@ impl History {
                 continue;
             }
             let found = files(&self.path(day));
-            let mut state = slot.state.lock();
+            let mut state = slot.lock();
             let is_removed = matches!(self.path(day).try_exists(), Ok(false));
             if is_removed && (state.store.is_some() || state.index.is_some()) {
                 drop(state);
@@ -82,10 +83,12 @@ impl History {
     fn remove_day(&self, day: Day) {
         let slot = self.days.lock().remove(&day);
         if let Some(slot) = slot {
-            slot.state.lock().store = None;
+            slot.lock().store = None;
         }
         self.remove_aside(day);
-        match self.store.drop_day(day) {
+        // A database that is still open frees its space later.
+        let removed = fs::remove_dir_all(self.path(day)).or_else(ignore_missing);
+        match removed.map_err(StoreError::io("remove", self.path(day))) {
             Ok(()) => tracing::info!(%day, "removed the oldest day of history"),
             Err(error) => tracing::warn!(%day, %error, "cannot remove the oldest day of history"),
         }
@@ -110,13 +113,13 @@ impl History {
     pub fn check_next(&self) -> bool {
         let days = self.all_days();
         let needs_check = |(_, slot): &(Day, Arc<Slot>)| {
-            let checked_at = slot.state.lock().checked_at;
+            let checked_at = slot.lock().checked_at;
             checked_at.is_none_or(|at| at.elapsed() > CHECK_INTERVAL)
         };
         let Some((day, slot)) = days.into_iter().rev().find(needs_check) else {
             return false;
         };
-        slot.state.lock().checked_at = Some(Instant::now());
+        slot.lock().checked_at = Some(Instant::now());
         let checked = self.with_day(day, false, |store| match store.damaged_minutes()?.len() {
             0 => store.complete_index(),
             minutes => Err(StoreError::Damaged(format!(
@@ -124,7 +127,7 @@ impl History {
             ))),
         });
         match checked {
-            Ok(_) => slot.state.lock().files = files(&self.path(day)),
+            Ok(_) => slot.lock().files = files(&self.path(day)),
             Err(error) => tracing::debug!(%day, %error, "a day failed its check"),
         }
         true

@@ -6,6 +6,7 @@ use brama_core::CircuitName;
 
 use super::History;
 use super::answers::Answer;
+use super::days::retry_after_damage;
 use crate::audit::AuditPage;
 use crate::day_index::{DayIndex, Span, add_to_spans};
 use crate::minute::{CircuitRecord, circuit_key};
@@ -40,7 +41,7 @@ impl History {
         let mut indexes = Vec::new();
         for (day, slot) in self.all_days() {
             let known = {
-                let state = slot.state.lock();
+                let state = slot.lock();
                 let of_store = state.store.as_ref().map(|store| store.index());
                 of_store.or_else(|| state.index.clone())
             };
@@ -97,7 +98,7 @@ impl History {
         let Some(slot) = self.slot(day) else {
             return Ok(None);
         };
-        let hash_now = || slot.state.lock().index.as_ref().map(|index| index.hash);
+        let hash_now = || slot.lock().index.as_ref().map(|index| index.hash);
         let Some(hash) = hash_now() else {
             // The day can still change.
             return read(first, last);
@@ -130,11 +131,7 @@ impl History {
                 .collect()
         };
         let keys = [circuit_key(Some(name)), circuit_key(None)];
-        // After an error, the day has begun anew.
-        let read_day = |day: &Day| match self.read_day(*day, &keys, first, last) {
-            Err(error) if error.means_damage() => self.read_day(*day, &keys, first, last),
-            result => result,
-        };
+        let read_day = |day: &Day| retry_after_damage(|| self.read_day(*day, &keys, first, last));
         let read_days = &|days: &[Day]| days.iter().map(read_day).collect::<Result<Vec<_>, _>>();
         let mut results = Vec::new();
         std::thread::scope(|scope| {
@@ -171,11 +168,7 @@ fn of_minute(minute: u32, record: CircuitRecord) -> CircuitRecords {
     let CircuitRecord { key, cell, events } = record;
     CircuitRecords {
         key,
-        cells: if cell.is_empty() {
-            Vec::new()
-        } else {
-            vec![(minute, cell)]
-        },
+        cells: Vec::from_iter((!cell.is_empty()).then_some((minute, cell))),
         events: events
             .into_iter()
             .map(|(revision, event)| (minute, revision, event))

@@ -8,6 +8,7 @@ use brama_core::event::Event;
 use brama_core::{CircuitName, ClusterTime};
 
 use super::History;
+use super::days::retry_after_damage;
 use crate::day_store::DayStore;
 use crate::minute::{CircuitRecord, MinuteRecord, circuit_key};
 use crate::recorder::Recorder;
@@ -106,12 +107,7 @@ impl History {
             store.pack_before(hour_of(minute))?;
             store.write_minute(record)
         };
-        let mut written = self.with_day(day, true, write);
-        if written.as_ref().is_err_and(StoreError::means_damage) {
-            // The day has begun anew.
-            written = self.with_day(day, true, write);
-        }
-        written?;
+        retry_after_damage(|| self.with_day(day, true, write))?;
         self.counters.recorded.fetch_add(1, Relaxed);
         Ok(())
     }
@@ -136,7 +132,7 @@ impl History {
         match index {
             Ok(Some(index)) => {
                 if let Some(slot) = self.slot(day) {
-                    slot.state.lock().index = Some(index);
+                    slot.lock().index = Some(index);
                 }
             }
             Ok(None) => {}
@@ -160,11 +156,7 @@ impl Recording {
         let of_pending = self.pending.iter().map(|record| {
             let of = |key: String| {
                 let found = record.circuits.iter().find(|circuit| circuit.key == key);
-                found.cloned().unwrap_or(CircuitRecord {
-                    key,
-                    cell: Vec::new(),
-                    events: Vec::new(),
-                })
+                found.cloned().unwrap_or(CircuitRecord::empty(key))
             };
             (record.header, of(circuit_key(Some(name))), of(circuit_key(None)))
         });

@@ -5,15 +5,14 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use super::History;
 use crate::day_store::DayStore;
-use crate::sled_store::SledStore;
-use crate::store::{Store as _, StoreError};
+use crate::sled_store::open_database;
+use crate::store::{StoreError, ignore_missing};
 use crate::time::{Day, HOURS};
 
 /// The prefix of folders of damaged days.
@@ -87,7 +86,7 @@ impl History {
     }
 
     fn copy_intact(&self, day: Day, parent: &Path) -> Result<(), StoreError> {
-        let opened = SledStore::new(parent).open(day);
+        let opened = open_database(parent, day);
         let damaged = match opened.and_then(|database| DayStore::new(day, database, self.cluster)) {
             Err(error) if error.means_damage() => {
                 tracing::info!(%day, %error, "no minute of the damaged day could be kept");
@@ -112,13 +111,6 @@ impl History {
                 _ => copy.finish().map(drop),
             }
         });
-        copied.inspect_err(|_| slot.state.lock().store = None)
-    }
-}
-
-fn ignore_missing(error: io::Error) -> io::Result<()> {
-    match error.kind() {
-        ErrorKind::NotFound => Ok(()),
-        _ => Err(error),
+        copied.inspect_err(|_| slot.lock().store = None)
     }
 }

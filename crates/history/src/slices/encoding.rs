@@ -126,11 +126,6 @@ pub(super) fn read(bytes: &mut &[u8]) -> Option<Slice> {
 fn fields(slice: &Slice) -> Fields {
     let (ended, sampled) = (&slice.ended, slice.sampled.unwrap_or_default());
     let length = u64::from(slice.last_ms.saturating_sub(slice.first_ms)) + u64::from(slice.is_merged);
-    let runs = [
-        ended.leading_failures,
-        ended.longest_failures,
-        ended.trailing_failures,
-    ];
     [
         [slice.first_ms.into(), length, ended.successes],
         [
@@ -138,7 +133,7 @@ fn fields(slice: &Slice) -> Fields {
             ended.leading_successes ^ ended.successes,
             ended.slow,
         ],
-        xor(runs, usual_runs(ended.successes, ended.failures)),
+        xor(failure_runs(ended), usual_runs(ended.successes, ended.failures)),
         xor(numbers(slice.ended_sample), numbers(ended.sample())),
         xor(numbers(slice.calls), numbers(ended.sample())),
         xor(numbers(slice.calls_sample), numbers(slice.ended_sample)),
@@ -150,20 +145,12 @@ fn fields(slice: &Slice) -> Fields {
                 .map_or(0, |sampled| sampled.successes.saturating_add(1)),
             sampled.failures,
         ],
-        [
-            sampled.leading_failures,
-            sampled.longest_failures,
-            sampled.trailing_failures,
-        ],
+        failure_runs(&sampled),
     ]
 }
 
 fn rounded(tenth: u16, successes: u64) -> Slice {
-    let ended = Summary {
-        successes,
-        leading_successes: successes,
-        ..Summary::default()
-    };
+    let ended = Summary::of_successes(successes);
     Slice {
         first_ms: tenth * TENTH_MS,
         last_ms: (tenth * TENTH_MS).saturating_add(TENTH_MS - 1),
@@ -178,6 +165,15 @@ fn rounded(tenth: u16, successes: u64) -> Slice {
 }
 
 /// The first, the longest and the last run of failures.
+pub(crate) fn failure_runs(calls: &Summary) -> [u64; 3] {
+    [
+        calls.leading_failures,
+        calls.longest_failures,
+        calls.trailing_failures,
+    ]
+}
+
+/// The runs that most calls with these counts have.
 fn usual_runs(successes: u64, failures: u64) -> [u64; 3] {
     if successes == 0 {
         [failures; 3]

@@ -2,13 +2,14 @@
 //! it if some possible order of the calls meets a rule, and they must if every order does.
 
 use brama_core::circuit::rule_definitions::longest_expiry_ms;
-use brama_core::event::{DecidingRule, RuleKind};
+use brama_core::event::DecidingRule;
 use brama_core::policy::{ClassRule, EffectivePolicy};
 use brama_core::{FeatureLevel, Name};
 
 use super::bounds::Bounds;
 use super::step::{Class, MANY, Step};
 use super::window::WindowRule;
+use crate::slices::encoding::failure_runs;
 
 /// What rules do in a step.
 #[derive(Debug, Default)]
@@ -78,23 +79,13 @@ impl<'a> Rules<'a> {
             let longest = continue_run(length, *class, step, is_whole);
             found.add(Finding {
                 may: (longest.hi >= *max).then_some(step.time),
-                must: (longest.lo >= *max).then(|| DecidingRule {
-                    kind: class.map_or(RuleKind::MaxAttempts, |_| RuleKind::ClassAttempts),
-                    class: class.cloned(),
-                    figure: *max as f64,
-                    threshold: *max as f64,
-                    calls: 0,
-                }),
+                must: (longest.lo >= *max).then(|| DecidingRule::of_run(*class, *max, *max)),
             });
         }
         found.add(Finding {
             may: step.retry_after.map(|_| step.time),
-            must: (is_whole && step.must_wait()).then(|| DecidingRule {
-                kind: RuleKind::RetryAfter,
-                class: None,
-                figure: step.slice.retry_after_ms as f64,
-                threshold: longest_expiry_ms(self.policy) as f64,
-                calls: 0,
+            must: (is_whole && step.must_wait()).then(|| {
+                DecidingRule::of_retry_after(step.slice.retry_after_ms, longest_expiry_ms(self.policy))
             }),
         });
         for window in &self.windows {
@@ -122,11 +113,7 @@ fn continue_run(length: &mut Bounds, class: Option<&Name>, step: &Step<'_>, is_w
     } else {
         0
     };
-    let recorded = [
-        ended.leading_failures,
-        ended.longest_failures,
-        ended.trailing_failures,
-    ];
+    let recorded = failure_runs(ended);
     let after = |before: u64, runs: [u64; 3], has_success: bool| {
         let [first, longest, last] = runs.map(|run| run.min(MANY));
         let continued = if first > 0 { before + first } else { 0 };

@@ -150,23 +150,15 @@ impl WindowRule {
         let must = at_end
             .or_else(|| self.holds_within(1, step, since))
             .or_else(|| self.holds_within(2, step, since));
-        let timer = Bounds::new(
-            0,
-            if has_waited {
-                0
-            } else {
-                self.wait_ms + TIMER_DELAY_MS
-            },
-        );
+        let timer_ms = if has_waited {
+            0
+        } else {
+            self.wait_ms + TIMER_DELAY_MS
+        };
         Finding {
-            may: (must.is_some() || self.may_hold(step, since)).then(|| step.time.plus(timer)),
-            must: must.map(|(figure, calls)| DecidingRule {
-                kind: self.kind,
-                class: None,
-                figure,
-                threshold: self.threshold,
-                calls,
-            }),
+            may: (must.is_some() || self.may_hold(step, since))
+                .then(|| step.time.plus(Bounds::new(0, timer_ms))),
+            must: must.map(|(figure, calls)| DecidingRule::new(self.kind, figure, self.threshold, calls)),
         }
     }
 

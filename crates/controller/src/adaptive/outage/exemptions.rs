@@ -26,7 +26,7 @@ pub(super) fn exempt(clients: &[u128], evaluation: &mut Evaluation) {
         .probe_order
         .map_or(!clients.is_empty(), |last| *last != order);
     let is_stopped = circuit.shed.is_some_and(|(shed, _)| shed.is_stopped);
-    if is_new && is_stopped && circuit.exempts_from_stops {
+    if is_new && is_stopped && circuit.level.exempts_from_stops() {
         let reason = Rule::ProbeOrder.with([("exempt", clients.len() as f64)]);
         evaluation.act(Action::OrderProbes(order), reason);
     }

@@ -71,15 +71,6 @@ struct Rates {
     active: f64,
 }
 
-impl Rates {
-    fn without_pauses(rate: f64) -> Self {
-        Self {
-            mean: rate,
-            active: rate,
-        }
-    }
-}
-
 /// What the probe traffic admits now. `capacity`: the successes per second at the last overload.
 pub(super) fn plan(outage: &Outage, capacity: Option<f64>, fleet: &Fleet, evaluation: &Evaluation) -> Plan {
     let Fleet { traffic, demand, .. } = *fleet;
@@ -108,25 +99,20 @@ fn rates(outage: &Outage, capacity: Option<f64>, fleet: &Fleet, evaluation: &Eva
     let demand = fleet.demand;
     let mean = mean_rate(outage, fleet, evaluation);
     let can_pause = mean < BURST_RATE && VIEWS_PER_PAUSE * mean * demand.clients < PAUSE_VIEWS_PER_SECOND;
-    if outage.hangs() {
+    let (mean, active) = if outage.hangs() {
         let mean = mean.min(HANGING_OF_CAPACITY * capacity.unwrap_or(demand.total));
         let factor = if outage.breaks() && can_pause {
             BREAKING_BURST_FACTOR
         } else {
             1.0
         };
-        Rates {
-            mean,
-            active: factor * mean,
-        }
+        (mean, factor * mean)
     } else if can_pause {
-        Rates {
-            mean,
-            active: BURST_RATE.max(BURST_FACTOR * mean),
-        }
+        (mean, BURST_RATE.max(BURST_FACTOR * mean))
     } else {
-        Rates::without_pauses(mean.max(MIN_EVEN_RATE))
-    }
+        (mean.max(MIN_EVEN_RATE), mean.max(MIN_EVEN_RATE))
+    };
+    Rates { mean, active }
 }
 
 /// The calls per second that suit the age of the outage and the size of the fleet.

@@ -33,7 +33,7 @@ const MIN_STEP_REQUESTS: f64 = 2.0;
 /// It exempts the clients with the oldest failures, until their share of the calls gives about one
 /// request in a step. If it needs more clients than it can exempt, it admits the whole fleet.
 pub(super) fn plan(outage: &Outage, skipped_rounds: usize, fleet: &Fleet, evaluation: &Evaluation) -> Plan {
-    let request_rate = outage.requests / outage.age(outage.steps.rejected_at()).max(REGULAR_REPORT_TIME);
+    let request_rate = outage.requests / outage.age(outage.steps.rejected_at).max(REGULAR_REPORT_TIME);
     let time_to_fail = outage.time_to_fail(fleet);
     let step_requests = (ROUND_STEP_TIME + time_to_fail.min(MAX_COUNTED_HANG_TIME)) * request_rate;
     let first_share = 1.0 / step_requests.max(MIN_STEP_REQUESTS);
@@ -50,7 +50,7 @@ pub(super) fn plan(outage: &Outage, skipped_rounds: usize, fleet: &Fleet, evalua
 
     let mut exempt = exemptions::quiet_clients(evaluation);
     exempt.extend(clients_of_round(share, first_share, skipped_rounds, evaluation));
-    let max_exempt = if evaluation.circuit.exempts_from_stops {
+    let max_exempt = if evaluation.circuit.level.exempts_from_stops() {
         MAX_CLIENTS
     } else {
         0

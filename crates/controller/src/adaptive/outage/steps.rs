@@ -22,14 +22,14 @@ const SILENT_FLEET_TIME: f64 = 1.5 * REGULAR_REPORT_TIME;
 #[derive(Debug)]
 pub(super) struct Steps {
     /// The start of the last pause: the last failure, or the last end of a round.
-    paused_at: ClusterTime,
+    pub(super) paused_at: ClusterTime,
     /// The time from which the steps count. It is later than `paused_at` by the time without
     /// rejections.
     counted_from: ClusterTime,
     /// The last report in which any call has begun or ended.
-    called_at: ClusterTime,
+    pub(super) called_at: ClusterTime,
     /// The last report with rejections.
-    rejected_at: ClusterTime,
+    pub(super) rejected_at: ClusterTime,
     /// The number of silences that rejections have ended since the last failure.
     silences: f64,
 }
@@ -73,11 +73,6 @@ impl Steps {
         self.silences += f64::from(silence > 0.0);
     }
 
-    /// Follows a report in which a call has begun or ended.
-    pub(super) fn on_calls(&mut self, at: ClusterTime) {
-        self.called_at = at;
-    }
-
     /// Follows the success or the failure of an admitted call.
     pub(super) fn on_outcomes(&mut self, at: ClusterTime) {
         self.restart(at);
@@ -88,18 +83,6 @@ impl Steps {
     pub(super) fn restart(&mut self, at: ClusterTime) {
         self.paused_at = at;
         self.counted_from = at;
-    }
-
-    pub(super) fn paused_at(&self) -> ClusterTime {
-        self.paused_at
-    }
-
-    pub(super) fn called_at(&self) -> ClusterTime {
-        self.called_at
-    }
-
-    pub(super) fn rejected_at(&self) -> ClusterTime {
-        self.rejected_at
     }
 
     /// The seconds by which the next report with rejections is late at `at`.

@@ -144,11 +144,7 @@ impl Circuit {
         let opened = match rule.cloned() {
             Some(rule) => {
                 // The controller has judged already, so the rule needs no list of failing clients.
-                let met = MetRule {
-                    rule,
-                    reporters: Vec::new(),
-                    needs_worst: false,
-                };
+                let met = MetRule::new(rule, Vec::new());
                 Some(self.open_by(met, stated, self.last_reason.clone().as_ref(), rules, effect))
             }
             None => self.open_after_wait(rules, effect),

@@ -70,7 +70,7 @@ pub(crate) fn without_failures(summary: &Summary) -> Summary {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct ClassCounts {
     /// The current runs of the classes with a rule of their own.
-    runs: Vec<ClassRun>,
+    pub(crate) runs: Vec<ClassRun>,
     /// The classes of the last report that had some.
     pub(crate) last: Vec<(Name, u64)>,
     /// What the last failure means.
@@ -102,20 +102,6 @@ impl ClassCounts {
             self.runs.len() - 1
         });
         &mut self.runs[at]
-    }
-
-    pub(crate) fn end_runs(&mut self) {
-        self.runs.clear();
-    }
-
-    pub(crate) fn forget_reporters(&mut self) {
-        for run in &mut self.runs {
-            run.reporters.clear();
-        }
-    }
-
-    pub(crate) fn runs(&self) -> &[ClassRun] {
-        &self.runs
     }
 }
 
@@ -170,7 +156,7 @@ mod tests {
         for n in 0..100 {
             counts.run(&Name::new(n.to_string())).failures = n;
         }
-        assert_eq!(counts.runs().len(), 16);
+        assert_eq!(counts.runs.len(), 16);
         assert_eq!(counts.run(&Name::new("99")).failures, 99);
     }
 }

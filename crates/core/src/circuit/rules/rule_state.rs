@@ -145,7 +145,7 @@ impl RuleState {
     /// Forgets the reporters of the runs of all classes.
     pub(crate) fn forget_class_reporters(&mut self) {
         if let Some(classes) = &mut self.classes {
-            classes.forget_reporters();
+            classes.runs.iter_mut().for_each(|run| run.reporters.clear());
         }
     }
 
@@ -160,7 +160,7 @@ impl RuleState {
     /// Ends the runs of all classes. Remembers the classes of the last report.
     fn end_class_runs(&mut self) {
         if let Some(classes) = &mut self.classes {
-            classes.end_runs();
+            classes.runs.clear();
             if classes.last.is_empty() && classes.last_finding.is_none() {
                 self.classes = None;
             }
@@ -182,7 +182,7 @@ impl RuleState {
     }
 
     fn class_runs(&self) -> &[ClassRun] {
-        self.classes.as_ref().map_or(&[], |classes| classes.runs())
+        self.classes.as_ref().map_or(&[], |classes| &classes.runs)
     }
 
     /// The ramp, if it has not ended.

@@ -151,19 +151,14 @@ impl WindowCounts {
             let bucket = std::mem::take(&mut self.buckets[(number % BUCKETS) as usize]);
             // Counts that have reached their limit can be inconsistent.
             let slow = bucket.slow.min(bucket.calls - bucket.failures);
+            let part = Bucket {
+                slow,
+                reported_failures: 0,
+                ..bucket
+            };
+            calls.push(part, length);
             calls.push(
-                Bucket {
-                    slow,
-                    reported_failures: 0,
-                    ..bucket
-                },
-                length,
-            );
-            calls.push(
-                Bucket {
-                    reported_failures: bucket.reported_failures,
-                    ..Bucket::default()
-                },
+                Bucket::of(&Sample::default(), bucket.reported_failures.into(), u32::MAX),
                 length,
             );
         }
@@ -251,17 +246,15 @@ impl WindowCounts {
     /// The newest bucket, for the state hash: an item changes no other. With the last calls: their
     /// sum.
     pub(crate) fn newest_words(&self) -> [u64; 2] {
-        let Bucket {
-            calls,
-            failures,
-            slow,
-            reported_failures,
-        } = match self.last_calls {
+        let newest = match self.last_calls {
             Some(_) => self.sum,
             None => self.buckets[(self.newest % BUCKETS) as usize],
         };
         let pair = |low: u32, high: u32| u64::from(low) | u64::from(high) << 32;
-        [pair(calls, failures), pair(slow, reported_failures)]
+        [
+            pair(newest.calls, newest.failures),
+            pair(newest.slow, newest.reported_failures),
+        ]
     }
 
     /// Reads a part of the memory that a report will use: of the next bucket, which the report may

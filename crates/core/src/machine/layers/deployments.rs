@@ -3,7 +3,6 @@
 //! the [layer](crate::layers) of the code, which is the *registered* policy.
 
 use crate::circuit::Circuit;
-use crate::circuit::controls::Registration;
 use crate::command::reply::Answer;
 use crate::command::{Caller, Declare, Registrant};
 use crate::layers::deployment::{Claim, Declarer, Process, ReleaseChoice, Rollout, Standing};
@@ -65,12 +64,7 @@ impl Machine {
                 layers.code = register.policy.clone().into();
                 self.set_layers(id, &layers, change, &register.caller);
                 if register.registrant == Registrant::Operator {
-                    self.change(id, |circuit, _| {
-                        circuit.set_registration(Registration {
-                            has_operator_options: true,
-                            ..circuit.registration()
-                        });
-                    });
+                    self.change(id, |circuit, _| circuit.set_has_operator_options(true));
                 }
             }
         } else if let Some(last) =
@@ -105,13 +99,11 @@ impl Machine {
         let Some(policy) = policy.filter(|policy| **policy != layers.code.policy) else {
             return;
         };
-        let change = LayerChange {
-            kind: LayerKind::Code,
-            owner: service,
-            previous_owner: None,
-            change: PolicyChange::of(&layers.code.policy, &policy),
-            removed: false,
-        };
+        let change = LayerChange::new(
+            LayerKind::Code,
+            service,
+            PolicyChange::of(&layers.code.policy, &policy),
+        );
         if has_operator_code {
             layers.hand = with_operator_values(&layers, &policy);
         }
@@ -163,21 +155,14 @@ impl Machine {
         let Some(declarer) = self.circuits.get(id).and_then(|circuit| circuit.declarer()) else {
             return false;
         };
+        let service = declarer.process.service.clone();
         let change = LayerChange {
-            kind: LayerKind::Code,
-            owner: declarer.process.service.clone(),
-            previous_owner: None,
-            change: PolicyChange::default(),
             removed: true,
+            ..LayerChange::new(LayerKind::Code, service, PolicyChange::default())
         };
         // The service's values must not pass for an operator's afterwards.
         if self.state.feature_level.follows_by_default() && !self.has_operator_code(id) {
-            self.change(id, |circuit, _| {
-                circuit.set_registration(Registration {
-                    has_operator_options: false,
-                    ..circuit.registration()
-                });
-            });
+            self.change(id, |circuit, _| circuit.set_has_operator_options(false));
         }
         self.change(id, |circuit, _| circuit.set_declarer(None));
         self.set_layers(id, &self.circuit_layers(id), change, caller);

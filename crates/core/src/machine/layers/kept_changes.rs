@@ -97,10 +97,10 @@ impl Machine {
     /// Applies the bulk commands that have not reached a name yet to its kept settings. Call it
     /// before the name is registered, because the commands leave new circuits out.
     pub(in crate::machine) fn finish_bulks_for(&mut self, name: &CircuitName) {
-        if self.state.bulk.len() == 0 || self.state.kept.get(name).is_none() {
+        if self.state.bulk.pending.is_empty() || self.state.kept.get(name).is_none() {
             return;
         }
-        for (index, pending) in self.state.bulk.clone().pending().iter().enumerate() {
+        for (index, pending) in self.state.bulk.clone().pending.iter().enumerate() {
             if pending.position.as_ref() >= Some(name) || !self.reaches_kept(&pending.command) {
                 continue;
             }
@@ -108,7 +108,7 @@ impl Machine {
             if self.examine_kept(&pending.command, name, &mut counts) {
                 self.change_kept(&pending.command, name);
             }
-            Arc::make_mut(&mut self.state.bulk).set_kept_counts(index, counts);
+            Arc::make_mut(&mut self.state.bulk).pending[index].status.kept = counts;
         }
     }
 

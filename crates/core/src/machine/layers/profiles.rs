@@ -20,15 +20,10 @@ use crate::types::ids::{CircuitId, Name};
 
 impl Machine {
     pub(in crate::machine) fn put_profile(&mut self, put: &PutProfile) -> Answer {
-        let PutProfile {
-            name,
-            profile,
-            if_revision,
-            caller,
-        } = put;
+        let (name, profile, caller) = (&put.name, &put.profile, &put.caller);
         let current = self.state.profiles.get(name);
         let revision = current.map_or(0, |current| current.revision);
-        check_revision(*if_revision, revision)?;
+        check_revision(put.if_revision, revision)?;
         let target = Target::Profile(name.clone());
         let before = self.layers_of(&target);
         let level = self.state.feature_level;
@@ -71,13 +66,9 @@ impl Machine {
     }
 
     pub(in crate::machine) fn remove_profile(&mut self, remove: &RemoveProfile) -> Answer {
-        let RemoveProfile {
-            name,
-            if_revision,
-            caller,
-        } = remove;
+        let RemoveProfile { name, caller, .. } = remove;
         let current = self.state.profiles.get(name);
-        check_revision(*if_revision, current.map_or(0, |current| current.revision))?;
+        check_revision(remove.if_revision, current.map_or(0, |current| current.revision))?;
         if current.is_none() {
             return Ok(Reply::ProfileRemoved { existed: false });
         }

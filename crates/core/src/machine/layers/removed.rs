@@ -31,15 +31,17 @@ impl Machine {
         if let Some(circuit) = self.circuit(name) {
             return Ok(Cow::Borrowed(circuit));
         }
-        let returning = self.state.kept.get(name).and_then(|kept| {
-            let layers = Layers {
-                hand: (*kept.hand).clone().into(),
-                file: self.file_of(&Target::Circuit(name.clone())),
-                code: (*kept.registered).clone().into(),
-            };
-            self.with_layers(name, &layers)
-        });
+        let layers = self.kept(name).map(|kept| self.layers_of_kept(name, kept));
+        let returning = layers.and_then(|layers| self.with_layers(name, &layers));
         returning.map(Cow::Owned).ok_or_else(|| not_found(name))
+    }
+
+    pub(in crate::machine) fn layers_of_kept(&self, name: &CircuitName, kept: &KeptSettings) -> Layers {
+        Layers {
+            hand: (*kept.hand).clone().into(),
+            file: self.file_of(&Target::Circuit(name.clone())),
+            code: (*kept.registered).clone().into(),
+        }
     }
 
     /// The circuit that a kept name would become with these layers.
