@@ -177,12 +177,8 @@ pub enum Step {
         /// The reason of the refusal, if the receiver has accepted nothing since.
         problem: Option<Arc<str>>,
     },
-    /// Runs a scan. The scan adds two kinds of changes to the backlog: the start of each incident
-    /// that has reached the minimum duration, and the end of each outage whose circuit has been
-    /// without an incident for long enough. [`Webhook::scan_at`] says when the next scan is due.
-    ///
-    /// The name means that the scan releases changes that were held back. It has nothing to do with
-    /// a version of Brama.
+    /// Runs a scan, which releases the changes that were held back. [`Webhook::scan_at`] says when
+    /// the next one is due.
     Release,
     /// The leader has resolved the alerts of some circuits in a sweep. See
     /// [`Machine::next_of_sweep`](crate::Machine::next_of_sweep).

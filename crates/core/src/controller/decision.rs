@@ -4,10 +4,6 @@
 //! The state machine computes what a user can predict from a policy. The controller, which is the
 //! crate `brama-controller`, makes the judgements about a fleet. A decision carries values and no
 //! formula, so the controller can change without a feature level.
-//!
-//! For example, one client fails five times in a row while the others succeed. The circuit has met
-//! a rule, and is [`Waiting`]. The controller decides on [`Action::Suspend`] with a pause in
-//! milliseconds. Every node applies that number, whichever formula the leader has used to find it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,6 @@
 //! Tells which clients are suspended, and which may probe. A node reads this for their views.
 //!
-//! A *suspended* client has failed while the others succeeded. It rejects its own calls, and tries
-//! one after each pause, while the circuit stays closed. A *view* is what a node tells one client
-//! about a circuit. [`crate::circuit::fleet`] explains suspensions.
+//! [`crate::circuit::fleet`] explains suspensions.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;

@@ -1,14 +1,10 @@
 //! Applies the commands of [webhooks](crate::webhook): those of an administrator, and the steps of
 //! the leader that delivers their messages.
 //!
-//! A webhook tells a *receiver* when a circuit's *incident* begins and ends. [`follow`] decides
-//! which incidents it gets. A pager gets an [`outage`] instead, which joins the incidents of a
-//! flapping circuit.
+//! [`follow`] decides which incidents a receiver gets. A pager gets an [`outage`] instead.
 //!
-//! Some changes become due by time alone. For example, an outage ends 30 s after its last incident,
-//! and no event happens then. So the leader proposes [`Step::Release`], which *scans* the circuits
-//! for such changes. A scan of 100,000 circuits would delay reports. So from feature level 10 on,
-//! one log entry reads at most 10,000, and further entries continue.
+//! A scan of 100,000 circuits would delay reports. So from feature level 10 on, one log entry reads
+//! at most 10,000, and further entries continue.
 
 mod follow;
 mod outage;

@@ -60,9 +60,6 @@ pub(crate) struct ClusterState {
 }
 
 /// The progress of the sweeps over all circuits and sessions.
-///
-/// A sweep remembers the oldest activity that it found. The next sweep is not due before that
-/// activity can be too old.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Sweeps {
     /// The time of the last sweep over circuits.

@@ -10,9 +10,7 @@
 //! shortened, and it moves to a queue of its own, which is sent first.
 //!
 //! That queue can overflow too, and the restore of a backup can also lose ends. The gap then has a
-//! [*notice*](super::Notice), which tells the receiver to forget all its open incidents. PagerDuty
-//! has no such message. So the leader goes through the circuits, and resolves their alerts one by
-//! one. That is a [`Sweep`].
+//! [*notice*](super::Notice). PagerDuty has no such message, and gets a [`Sweep`] instead.
 //!
 //! Ends are kept from feature level 8 on.
 
@@ -70,15 +68,13 @@ pub struct Webhook {
     /// The kept ends of incidents. The receiver gets them before `gap`.
     #[serde(with = "crate::feature_level::since_8")]
     kept_ends: Queue,
-    /// A webhook can have a minimum duration, below which it sends no incident. This field says
-    /// which incidents are still too young to be sent.
+    /// Which incidents are still too young to be sent.
     #[serde(with = "crate::feature_level::since_8")]
     pub(crate) held: Held,
     /// Set while PagerDuty's alerts are resolved after a notice.
     #[serde(with = "crate::feature_level::since_8")]
     pub(crate) sweep: Option<Sweep>,
-    /// A webhook can join incidents that follow each other closely into one *outage*. This field
-    /// says when the leader must next *scan* the circuits for outages whose start or end is due.
+    /// When the outages need the next scan.
     #[serde(with = "crate::feature_level::since_9")]
     pub(crate) schedule: Schedule,
     /// When the last message that was dropped or refused had been sealed. The receiver may have it
@@ -195,8 +191,7 @@ impl Webhook {
             }
         }
         self.missed = self.missed.saturating_add(1);
-        // If an awaited end is lost, the gap says so, and then causes a notice. `with` joins the
-        // new gap and the earlier one.
+        // If an awaited end is lost, the gap says so, and then causes a notice.
         let keeps_ends = level.webhooks_follow_incidents() && !is_awaited;
         self.gap = Some(Gap::of(change, keeps_ends).with(self.gap));
     }
@@ -241,9 +236,7 @@ impl Webhook {
                 self.finish(&message, now);
                 (self.failing, self.delivered_at) = (None, Some(now));
             }
-            // The receiver has refused this number of `changes`, and they are not sent again.
-            // `problem` is the reason, if the receiver has accepted nothing since. Otherwise, or if
-            // it has accepted a part of the message, the receiver works.
+            // Without a `problem`, or if it has accepted a part of the message, the receiver works.
             (Step::Refused { changes, problem }, Some(message)) => {
                 self.give_up_message(level);
                 self.finish(&message, now);

@@ -1,21 +1,8 @@
 //! Stores the progress of the work that a [webhook](super) cannot do at the moment when a circuit
 //! changes.
 //!
-//! Three kinds of work happen later. Their progress is replicated, so that a new leader can
-//! continue them:
-//!
-//! - **Waiting for the minimum duration.** A webhook can leave out short incidents. With a minimum
-//!   of 60 s, an incident that begins at 10:00:00 is sent at 10:01:00, if it still lasts.
-//! - **Joining incidents into outages.** A pager must ring only once for a circuit that opens and
-//!   closes ten times. So the pager gets these incidents as one [`Outage`]. The outage ends when
-//!   the circuit has had no incident for a while, by default 30 s.
-//! - **Repairing after lost changes.** A [`Sweep`] resolves the alerts that PagerDuty may still
-//!   have open.
-//!
-//! Nothing happens to a circuit at the moment when a minimum duration or an outage ends. So the
-//! leader runs a *scan* then, which reads the circuits and adds what is due to the backlog. The
-//! [`Schedule`] says when. Stored names call a scan a *release*, as in
-//! [`Step::Release`](super::Step::Release). `machine/webhooks` has the logic.
+//! The progress is replicated, so that a new leader can continue the work. Stored names call a scan
+//! a *release*, as in [`Step::Release`](super::Step::Release). `machine/webhooks` has the logic.
 //!
 //! Outages exist from feature level 9 on, and also handle the minimum duration. At level 8,
 //! [`Held`] handles it.
@@ -95,10 +82,6 @@ pub(crate) struct Held {
 }
 
 /// The progress of resolving PagerDuty's alerts after ends of incidents were lost.
-///
-/// Other receivers get a [`Notice`](super::Notice), which tells them to forget all open incidents.
-/// PagerDuty's API has no such message. So the leader goes through the webhook's circuits, and
-/// resolves the alert of each one that has no incident.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Sweep {
     /// The first circuit that the sweep has not examined.

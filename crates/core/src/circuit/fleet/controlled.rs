@@ -116,7 +116,6 @@ impl Circuit {
             return self.follow_client_8(input, is_late, reason, rules);
         };
         if is_closed {
-            // Forget the suspended clients that have left.
             fleet.sweep(now);
         }
         let ended = &input.ended().summary;
@@ -241,8 +240,6 @@ impl Circuit {
     /// Whether the circuit waits instead of opening at once, if a report of this reporter meets a
     /// rule.
     pub(in crate::circuit) fn may_wait(&self, reporter: Reporter, now: ClusterTime) -> bool {
-        // `has_others`: other clients have had recent successes, so their outcomes are worth
-        // waiting for.
         self.controlled().is_some_and(|fleet| {
             fleet.wait.is_some() || fleet.grace.is_some() || fleet.has_others(reporter, now)
         })
@@ -430,7 +427,6 @@ impl Circuit {
                 if fleet.shed.is_some() {
                     fleet.probe_order = None;
                 }
-                // `outage` remembers that such a circuit still waits for a sign of recovery.
                 (fleet.wait, fleet.grace, fleet.shed, fleet.outage) = (None, None, None, None);
                 if closes {
                     (fleet.period_ms, fleet.probe_order) = (None, None);
@@ -448,8 +444,7 @@ impl Circuit {
 }
 
 impl Observations {
-    /// Adds an *observation*, a note of a report or of another change of a circuit, which the
-    /// controller reads later. Does nothing for a circuit that needs no controller.
+    /// Adds an observation, unless the circuit needs no controller.
     pub(crate) fn add(
         &mut self,
         id: CircuitId,

@@ -37,13 +37,9 @@ impl Circuit {
         rules: Rules<'_>,
         effect: &mut Option<Box<RuleEffect>>,
     ) -> Option<Transition> {
-        // `adapted` notes in the rules whether failures in a row may open this circuit. They may
-        // not if it is adaptive and has clients that can shed calls. It gets a stop instead.
         let rules = self.adapted(rules);
         let is_closed = self.state == State::Closed;
-        // `OrderProbes` usually says which clients may probe first, so it needs a circuit that is
-        // not closed. During a stop, the controller uses it for a closed circuit too. It then names
-        // the clients that are exempt from the stop.
+        // During a stop, the order names the clients of a closed circuit that are exempt.
         let takes_order = !is_closed || (rules.level.exempts_from_stops() && self.has_probe_traffic());
         let fleet = self.controlled_mut()?;
         match (action, is_closed) {
@@ -62,22 +58,16 @@ impl Circuit {
                 self.controlled_mut()?.suspended.get_mut(client)?.with_service =
                     *with_service && rules.level.names_failing_services();
             }
-            // Ends the suspension of a client.
             (Action::Resume { client }, _) => drop(fleet.suspended.remove(client)),
             (Action::Dismiss { rule }, true) => self.dismiss(*rule, rules),
             (Action::Open { rule, period_ms }, true) => {
                 return self.open_by_decision(rule.as_ref(), *period_ms, rules, effect);
             }
             (Action::OrderProbes(order), _) if takes_order => fleet.probe_order = Some(order.clone()),
-            // Sets how many calls pass. That ends after `lease_ms` unless the controller renews it.
             (Action::Shed { shed, lease_ms }, true) => self.set_shed(shed.clone(), *lease_ms, rules, effect),
             (Action::EndShedding, true) => self.end_shedding(rules, effect),
-            // After a stop, the *incident*, the record of the outage, stays open until a call
-            // succeeds. Here the controller has seen another answer that shows the recovery.
             (Action::ConfirmRecovery, true) => effect.get_or_insert_default().shedding = self.end_outage(),
             (Action::EndThrottling, _) => return self.end_throttling(rules, effect),
-            // Stores in the incident how many calls have succeeded before and under its limits, so
-            // that operators see whether the limits help. It changes no decision.
             (Action::Measure(effect), _) => self.set_limit_effect(*effect),
             (Action::NoteUnanswered(no_answers), _) => fleet.no_answers = no_answers.map(Box::new),
             _ => {}
@@ -85,11 +75,8 @@ impl Circuit {
         None
     }
 
-    /// Ends the incident that a rate limit has begun. The dependency has refused calls and stated
-    /// when to try again, as with a 429 and `Retry-After`. That time has passed, but nobody has
-    /// called since.
-    ///
-    /// A half-open circuit closes. An open circuit, or one that still sheds calls, stays as it is.
+    /// Applies [`Action::EndThrottling`]. An open circuit, or one that still sheds calls, stays as
+    /// it is.
     fn end_throttling(
         &mut self,
         rules: Rules<'_>,
@@ -111,8 +98,7 @@ impl Circuit {
     /// Ends the wait without an opening. `judged` is the rule that the controller has looked at. If
     /// the circuit waits because of another rule by now, nothing happens.
     ///
-    /// If the rule is a rate or a count, the circuit also empties its *window*, the recent calls
-    /// that such rules look at. Otherwise the old failures would meet the rule again at once.
+    /// A rate or a count also empties the window, or the old failures would meet it again at once.
     fn dismiss(&mut self, judged: RuleKind, rules: Rules<'_>) {
         if self
             .waiting(rules)
@@ -124,9 +110,7 @@ impl Circuit {
         }
     }
 
-    /// Opens the circuit. `rule` is recorded as the cause. If it is `None`, the cause is the rule
-    /// that has begun the wait. `period_ms` is how long the circuit stays open, if the controller
-    /// has chosen that.
+    /// Applies [`Action::Open`].
     fn open_by_decision(
         &mut self,
         rule: Option<&DecidingRule>,

@@ -1,9 +1,6 @@
 //! Stores how many calls an adaptive circuit admits, and decides when its incident ends.
 //!
-//! A circuit with the option `adaptive` usually does not open. It stays closed and *sheds* calls:
-//! its clients reject a part of them. Under a *limit*, they send about as many calls as an
-//! overloaded dependency can answer. In a *stop*, the dependency is down or refuses all calls, and
-//! only a *probe traffic* passes to look for the recovery.
+//! [`crate::status::shedding`] explains limits and probe traffic.
 //!
 //! The controller decides how many calls pass, and the state machine stores that decision as a
 //! [`Shed`]. Each decision has a *lease*: it ends after a given time unless the controller renews
@@ -54,7 +51,6 @@ impl SheddingChange {
     fn end_of(shedding: Shedding) -> Self {
         Self {
             kind: EventKind::SheddingEnded,
-            // The same shedding, but with all calls admitted.
             shedding: shedding.lifted(),
         }
     }
@@ -130,7 +126,6 @@ impl Circuit {
         rules: Rules<'_>,
     ) -> Option<SheddingChange> {
         let Some(fleet) = self.controlled_mut() else {
-            // The circuit still has the rules of feature level 8, which count the calls themselves.
             return self.count_demand(input, rules);
         };
         if !rules.policy.adaptive {
@@ -183,7 +178,6 @@ impl Circuit {
         effect: &mut Option<Box<RuleEffect>>,
     ) {
         let was_stopped = self.shed().is_some_and(|before| before.is_stopped);
-        // `bounded` corrects numbers that clients could not obey.
         let (before, mut shed) = (self.shedding(), shed.bounded());
         let Some(fleet) = self.controlled_mut().filter(|_| rules.policy.adaptive) else {
             return self.end_shedding(rules, effect);

@@ -1,10 +1,5 @@
 //! The suspension of one client, as a circuit stores it.
 //!
-//! If one client fails while the others succeed, opening the circuit would stop them all. So the
-//! cluster *suspends* that client, and the circuit stays closed. The client rejects its own calls
-//! for a *pause*, and then tries one call, its *probe*. A success ends the suspension. After a
-//! failure, the cluster begins the next pause.
-//!
 //! For example, a client is suspended at 10.0 s with a pause of 1 s. Its probe at 11.0 s fails, and
 //! it gets a pause of 2 s. Then `since` is still 10.0 s, `pause_ms` is 2,000, and `probe_at` is
 //! about 11.0 + 2 = 13.0 s.

@@ -17,7 +17,6 @@ impl Machine {
     /// the registered one if the process is the newest.
     pub(in crate::machine) fn declare(&mut self, Declare { register, process }: &Declare) -> Answer {
         let register = &*self.stored_registration(register);
-        // `lists` is true from feature level 9 on, where a circuit stores its releases.
         let (now, lists) = (self.state.time, self.state.feature_level.remembers_releases());
         let Some(id) = self.circuits.id(&register.name) else {
             let mut declarer = Declarer::new(process, None, now);
