@@ -91,7 +91,7 @@ impl Client {
         let registry = Arc::new(Registry::new(state.clone()));
         let timeout = settings.request_timeout();
         let reports = ReportQueue::new(
-            Reporter::new(pool.clone(), timeout, state.sessions.clone()).of_client(state.info.clone()),
+            Reporter::new(pool.clone(), timeout, state.sessions.clone()),
             state.clone(),
             registry.clone(),
             settings.report_interval,

@@ -321,7 +321,7 @@ impl Gate {
         if !self.allows_all() && (inside == Inside::Probe || self.probes.shares_permit()) {
             return Ok(Ok(Ticket::nested(now)));
         }
-        match (self.phase, self.holds.current().map(|hold| hold.until)) {
+        match (self.phase, self.hold.as_ref().map(|hold| hold.until)) {
             // 2. View.
             (Phase::Unknown, _) => Err(Need::View),
             (Phase::NotRegistered, _) => Err(Need::Registration),
@@ -413,8 +413,8 @@ impl Gate {
 
     /// Creates the offline breaker when it is first needed. During a hold, it begins open.
     pub(super) fn prepare_offline_breaker(&mut self, now: Instant) {
-        let overdue_at = self.holds.current().map(|hold| hold.until.min(now));
-        let hold = self.holds.current().map(|hold| (None, hold.reason.clone()));
+        let overdue_at = self.hold.as_ref().map(|hold| hold.until.min(now));
+        let hold = self.hold.as_ref().map(|hold| (None, hold.reason.clone()));
         // A closed circuit without a hold needs none: the cluster has just taken over again.
         if self.offline.breaker(now).is_none() && (hold.is_some() || self.phase != Phase::Closed) {
             self.start_offline_breaker(hold, now);

@@ -15,7 +15,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::backlog::Backlog;
-use super::hold::Holds;
+use super::hold::Hold;
 use super::last_known_mode::LastKnownMode;
 use super::load::LoadMeter;
 use super::offline_breaker::Offline;
@@ -140,8 +140,8 @@ pub struct Gate {
     /// When the first call began to wait for a view.
     pub(super) first_wait: Option<Instant>,
     /// The state that calls obey: that of the view, or that of the offline breaker.
-    pub(super) obeyed_state: Option<StateName>,
-    pub(super) holds: Holds,
+    pub(crate) obeyed_state: Option<StateName>,
+    pub(super) hold: Option<Hold>,
     pub(super) probes: Probes,
     pub(super) offline: Offline,
     pub(super) last_known_mode: LastKnownMode,
@@ -160,7 +160,7 @@ pub struct Gate {
     pub(super) counted: Counted,
     /// Outcomes that wait for their report, in their order.
     pub(super) pending: PendingOutcomes,
-    pub(super) sampler: Sampler,
+    pub(crate) sampler: Sampler,
     /// The largest fraction of its calls that this client may sample. The node sets it.
     pub(super) max_share: f64,
     pub(super) rate_alarm: RateAlarm,
@@ -195,7 +195,7 @@ impl Gate {
             is_watched: false,
             first_wait: None,
             obeyed_state: None,
-            holds: Holds::default(),
+            hold: None,
             probes: Probes::default(),
             offline: Offline::default(),
             last_known_mode: LastKnownMode::default(),
@@ -278,17 +278,9 @@ impl Gate {
         self.has_slots() && self.load.has_nested
     }
 
-    pub(crate) fn sampler(&self) -> Sampler {
-        self.sampler
-    }
-
     /// The state in the last view. `None`: the circuit is not registered, or not known yet.
     pub(crate) fn known_state(&self) -> Option<StateName> {
         self.view.state
-    }
-
-    pub(crate) fn obeyed_state(&self) -> Option<StateName> {
-        self.obeyed_state
     }
 
     /// Whether neither the cluster nor the offline breaker has the circuit.
@@ -334,7 +326,7 @@ impl Gate {
     }
 
     pub(super) fn stops_own_calls(&self) -> bool {
-        self.holds.current().is_some() || self.offline.is_suspended
+        self.hold.is_some() || self.offline.is_suspended
     }
 
     pub(super) fn reported_generation(&self) -> Option<u64> {

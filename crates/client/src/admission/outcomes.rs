@@ -11,7 +11,6 @@ pub(super) mod recorded;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use brama_core::command::PermitId;
 use brama_core::policy::{EffectivePolicy, Window, relevance};
 use brama_core::report::Summary;
 
@@ -103,17 +102,7 @@ impl PendingOutcomes {
         self.push(PendingItem::new(generation, None, outcomes), effects);
     }
 
-    pub(super) fn append_probe(
-        &mut self,
-        generation: Option<u64>,
-        permit: PermitId,
-        outcomes: Outcomes,
-        effects: &mut Effects,
-    ) {
-        self.push(PendingItem::new(generation, Some(permit), outcomes), effects);
-    }
-
-    fn push(&mut self, item: PendingItem, effects: &mut Effects) {
+    pub(super) fn push(&mut self, item: PendingItem, effects: &mut Effects) {
         let calls = item.outcomes();
         effects.outcomes += calls;
         if self.items.len() >= MAX_ITEMS || !item.has_capacity(&Summary::default()) {

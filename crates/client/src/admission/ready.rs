@@ -79,7 +79,7 @@ impl Gate {
     /// Predicts the decision about the next call, with the checks of `decide` in their order.
     fn outlook(&mut self, now: Instant) -> Outlook {
         let generation = self.generation;
-        match (self.phase, self.holds.current().map(|hold| hold.until)) {
+        match (self.phase, self.hold.as_ref().map(|hold| hold.until)) {
             (Phase::NotRegistered, _) if self.decides_missing_alone(now) => self.offline_outlook(now),
             (Phase::Unknown | Phase::NotRegistered, _) => Outlook::Ready,
             (Phase::Offline, _) => self.offline_outlook(now),

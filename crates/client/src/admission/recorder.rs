@@ -25,6 +25,7 @@ use self::report_buffer::of_successes;
 use super::failure_rule::{FailureRule, Kind};
 use super::gate::{Gate, Phase, reported};
 use super::outcomes::STALE_GENERATION;
+use super::outcomes::pending_item::PendingItem;
 use super::outcomes::recorded::Outcomes;
 use super::schedule::Urgency;
 use super::shadow_breaker::ShadowBreaker;
@@ -48,9 +49,8 @@ impl Gate {
         match call.permit {
             // The call is a probe. The whole fleet waits for its outcome.
             HeldPermit::Cluster(permit) => {
-                let generation = reported(call.generation);
-                self.pending
-                    .append_probe(generation, permit, outcomes, &mut self.effects);
+                let item = PendingItem::new(reported(call.generation), Some(permit), outcomes);
+                self.pending.push(item, &mut self.effects);
                 self.probes.on_outcome();
                 self.announce(Urgency::AtOnce);
             }

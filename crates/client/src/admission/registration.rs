@@ -23,7 +23,8 @@ pub(crate) struct Registration {
     register: Option<Arc<Register>>,
     /// Whether somebody has unregistered the circuit. No call and no offer brings it back.
     is_unregistered: bool,
-    declared: Declared,
+    /// `None`: the program says nothing about the policy of a circuit that exists.
+    declared: Option<Follows>,
     /// Whether the cluster has answered a registration with the declared policy.
     is_declared: bool,
     /// The kinds of notes that the client has logged.
@@ -41,43 +42,15 @@ pub(crate) struct Registration {
     pub(crate) has_invalid_policy: bool,
 }
 
-/// What the program says about the policy of a circuit that exists.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Declared {
-    #[default]
-    Nothing,
-    /// An existing circuit keeps its own policy.
-    Policy,
-    /// The program's policy replaces the one that earlier code has declared. With `by_default`, the
-    /// program has not asked for that, so the cluster decides.
-    Following { by_default: bool },
-}
-
 /// Whether a registration asks that its policy follows the deployment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Follows {
+    /// An existing circuit keeps its own policy.
     No,
+    /// The program has not asked for it, so the cluster decides.
     ByDefault,
+    /// The program's policy replaces the one that earlier code has declared.
     Yes,
-}
-
-impl Declared {
-    fn follows(self) -> Follows {
-        match self {
-            Self::Nothing | Self::Policy => Follows::No,
-            Self::Following { by_default: true } => Follows::ByDefault,
-            Self::Following { by_default: false } => Follows::Yes,
-        }
-    }
-
-    fn of(follows: Follows) -> Self {
-        match follows {
-            Follows::No => Self::Policy,
-            _ => Self::Following {
-                by_default: follows == Follows::ByDefault,
-            },
-        }
-    }
 }
 
 /// Whether the program waits for the answer to its registration.
@@ -92,6 +65,10 @@ enum Answer {
 }
 
 impl Registration {
+    fn follows(&self) -> Follows {
+        self.declared.unwrap_or(Follows::No)
+    }
+
     /// The circuit was unregistered, and must stay gone. The offline breaker keeps its policy.
     pub(crate) fn forget(&mut self) {
         *self = Self {
@@ -110,7 +87,7 @@ impl Registration {
 
     /// The circuit exists, so no call would send the registration that declares the policy.
     fn must_declare(&self) -> bool {
-        let is_due = self.declared != Declared::Nothing && !self.is_declared;
+        let is_due = self.declared.is_some() && !self.is_declared;
         is_due && self.was_registered && self.answer == Answer::Known
     }
 
@@ -118,7 +95,7 @@ impl Registration {
     pub(super) fn on_removed(&mut self) {
         self.was_registered = false;
         // An older process may register the circuit first, with its old policy.
-        self.is_declared &= self.declared.follows() == Follows::No;
+        self.is_declared &= self.follows() == Follows::No;
     }
 
     /// Notes that the cluster had the circuit, and does not have it any more.
@@ -147,13 +124,13 @@ impl Registration {
         // A policy keeps following the deployment, unless this registration replaces it in any
         // case.
         let followed = match register.if_exists {
-            IfExists::Keep => before.declared.follows(),
+            IfExists::Keep => before.follows(),
             _ => Follows::No,
         };
         *self = Self {
             register: Some(register),
             is_unregistered: false,
-            declared: Declared::of(follows.max(followed)),
+            declared: Some(follows.max(followed)),
             is_declared: followed != Follows::No && follows <= followed && before.is_declared,
             answer: Answer::Awaited,
             refused_at: None,
@@ -208,7 +185,7 @@ impl Registration {
     #[cfg(feature = "macros")]
     pub(crate) fn offer(&mut self, policy: Option<Policy>) {
         if !self.is_set() {
-            let declared = policy.as_ref().map_or(Declared::Nothing, |_| Declared::Policy);
+            let declared = policy.as_ref().map(|_| Follows::No);
             self.set_offer(policy.unwrap_or_default().into(), declared);
         }
     }
@@ -217,8 +194,8 @@ impl Registration {
     /// stays.
     #[cfg(feature = "macros")]
     pub(crate) fn offer_to_follow(&mut self, policy: Option<Policy>, follows: Follows) {
-        let is_outranked = follows == Follows::ByDefault && self.declared != Declared::Nothing;
-        if self.is_unregistered || is_outranked || self.declared.follows() == Follows::Yes {
+        let is_outranked = follows == Follows::ByDefault && self.declared.is_some();
+        if self.is_unregistered || is_outranked || self.follows() == Follows::Yes {
             return;
         }
         let earlier = self.register.as_deref().cloned().unwrap_or_default();
@@ -231,11 +208,11 @@ impl Registration {
             // The awaited answer is for the earlier registration. The new one must still be sent.
             self.answer = Answer::Missing;
         }
-        self.set_offer(register, Declared::of(follows));
+        self.set_offer(register, Some(follows));
     }
 
     #[cfg(feature = "macros")]
-    fn set_offer(&mut self, register: Register, declared: Declared) {
+    fn set_offer(&mut self, register: Register, declared: Option<Follows>) {
         self.register = Some(Arc::new(register));
         (self.declared, self.is_declared) = (declared, false);
     }
@@ -244,21 +221,21 @@ impl Registration {
     pub(crate) fn must_follow(&self) -> Follows {
         match self.is_declared {
             true => Follows::No,
-            false => self.declared.follows(),
+            false => self.follows(),
         }
     }
 
     /// The cluster has answered. `followed`: what the registration asked for.
     pub(crate) fn on_declared(&mut self, followed: Follows) {
         // A policy that must follow is declared only by a registration that has asked for that.
-        self.is_declared |= followed >= self.declared.follows();
+        self.is_declared |= followed >= self.follows();
     }
 
     /// Returns whether the client must log a note of this kind, and remembers that it has.
     pub(crate) fn take_note(&mut self, kind: &str) -> bool {
         // Only the first registration asks to follow. A later one can get the note `kept`, which
         // would wrongly suggest that the program does not follow.
-        let is_void = kind == "kept" && self.declared.follows() == Follows::Yes;
+        let is_void = kind == "kept" && self.follows() == Follows::Yes;
         let is_new = !is_void && !self.noted.iter().any(|noted| noted == kind);
         if is_new {
             self.noted.push(kind.to_owned());

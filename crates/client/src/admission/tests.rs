@@ -393,9 +393,9 @@ fn the_view_decides_and_not_the_policy_in_its_status() {
     // The status in a response has `max_attempts` 5, but the stream's view still decides.
     circuit.on_status(&status(StateName::Closed, 1, 2));
     circuit.call(Outcome::Failure);
-    assert!(!circuit.take_urgent() && circuit.gate.holds.current().is_none());
+    assert!(!circuit.take_urgent() && circuit.gate.hold.is_none());
     circuit.call(Outcome::Failure);
-    assert!(circuit.take_urgent() && circuit.gate.holds.current().is_some());
+    assert!(circuit.take_urgent() && circuit.gate.hold.is_some());
 }
 
 #[test]

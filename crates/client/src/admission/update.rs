@@ -139,11 +139,8 @@ impl Gate {
         self.registration.on_removed();
         self.defaults = None;
         self.last_known_mode = LastKnownMode::default();
-        (
-            self.view.revision,
-            self.view.generation,
-            self.offline.suspended_at,
-        ) = (0, 0, 0);
+        (self.view.revision, self.view.generation) = (0, 0);
+        self.offline.suspended_at = 0;
     }
 
     /// Changes the registration, and gives the offline breaker the policy that results.
@@ -264,7 +261,7 @@ impl Gate {
         let view = &self.view;
         // A hold and a suspension last only while the policy keeps the circuit closed.
         if is_new_generation || view.state != Some(StateName::Closed) || view.has_mode {
-            self.holds.end();
+            self.hold = None;
             self.offline.is_suspended = false;
         }
         if is_new_generation && view.state == Some(StateName::Closed) {

@@ -251,23 +251,6 @@ impl Stalls {
 }
 
 #[cfg(test)]
-impl Stalls {
-    /// Adds a stall of the current runtime. Without [`Stalls::start`], no other stall is found.
-    pub(crate) fn supply(&self, from: Instant, to: Instant) {
-        let (_, ticks) = self.started.get_or_init(|| {
-            let ticks = RuntimeTicks {
-                id: Handle::current().id(),
-                log: StallLog::new(Duration::from_secs(3600)),
-                ticker: tokio::sync::Mutex::new(()),
-                pauses: watch::Sender::new(()),
-            };
-            (None, Arc::new(ticks))
-        });
-        ticks.log.ticks.lock().stalls.push_back((from, to));
-    }
-}
-
-#[cfg(test)]
 mod tests {
     use super::*;
 
@@ -311,5 +294,21 @@ mod tests {
             [1500, 700, 0]
         );
         assert_eq!(log.between(at(0), at(2100)).longest, Duration::from_secs(1));
+    }
+
+    impl Stalls {
+        /// Adds a stall of the current runtime. Without [`Stalls::start`], no other stall is found.
+        pub(crate) fn supply(&self, from: Instant, to: Instant) {
+            let (_, ticks) = self.started.get_or_init(|| {
+                let ticks = RuntimeTicks {
+                    id: Handle::current().id(),
+                    log: StallLog::new(Duration::from_secs(3600)),
+                    ticker: tokio::sync::Mutex::new(()),
+                    pauses: watch::Sender::new(()),
+                };
+                (None, Arc::new(ticks))
+            });
+            ticks.log.ticks.lock().stalls.push_back((from, to));
+        }
     }
 }

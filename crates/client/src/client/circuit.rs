@@ -149,17 +149,12 @@ impl Circuit {
         Ok(&self.cached.get_or_init(|| handle).0)
     }
 
-    /// Updates the cache with a response, so that decisions need not wait for the event.
-    fn update_cache(&self, status: &CircuitStatus) {
-        if let Some(cached) = self.cached.get() {
-            cached.0.update_from_response(status);
-        }
-    }
-
-    /// The circuit in a response, which also updates the cache.
+    /// The circuit in a response. It updates the cache before the event arrives.
     pub(crate) fn circuit_in(&self, response: Option<v1::Circuit>) -> Result<CircuitStatus, Error> {
         let status = from_proto::required(response)?;
-        self.update_cache(&status);
+        if let Some(cached) = self.cached.get() {
+            cached.0.update_from_response(&status);
+        }
         Ok(status)
     }
 

@@ -499,7 +499,7 @@ impl EventReader {
         if !self.subscription.progress {
             return Ok(Step::Skipped);
         }
-        let time = from_proto::progress_time(progress)?;
+        let time = from_proto::time(progress.time)?;
         Ok(Step::Item(ClientEvent::Progress {
             revision: progress.revision,
             has_quorum: progress.has_quorum,

@@ -62,11 +62,6 @@ impl Batch {
         self.origins.push(origin);
     }
 
-    pub(super) fn append(&mut self, other: Self) {
-        self.items.extend(other.items);
-        self.origins.extend(other.origins);
-    }
-
     /// The cached circuits of the items. Those of a circuit follow each other, so it comes once.
     pub(super) fn circuits(&self) -> Vec<Arc<CachedCircuit>> {
         let circuits = self.origins.iter().filter_map(|origin| match origin {

@@ -26,7 +26,7 @@ pub(super) const NO_QUORUM_TIMEOUT: Duration = Duration::from_millis(500);
 pub(super) const DENIED_RETRY: Duration = Duration::from_secs(30);
 
 /// The task, before it runs.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct CacheSync {
     pub(crate) pool: Arc<Pool>,
     pub(crate) registry: Arc<Registry>,
@@ -49,40 +49,25 @@ pub(super) struct WatchPlan {
 }
 
 /// Notices when the runtime ends before the client.
-struct StopGuard {
-    pool: Arc<Pool>,
-    registry: Arc<Registry>,
-    state: Arc<ClientState>,
-    stop: CancellationToken,
-}
+struct StopGuard(CacheSync, CancellationToken);
 
 impl Drop for StopGuard {
     fn drop(&mut self) {
-        if self.stop.is_cancelled() {
-            return;
+        let Self(sync, stop) = self;
+        if !stop.is_cancelled() {
+            // The tasks of the connections have ended with the runtime.
+            (0..sync.pool.len()).for_each(|node| sync.pool.drop_connection(node));
+            sync.state.connectivity.stop();
+            sync.enter_degraded_mode();
         }
-        self.pool.drop_all_connections();
-        self.state.connectivity.stop();
-        enter_degraded_mode(&self.state, &self.registry);
     }
-}
-
-fn enter_degraded_mode(state: &ClientState, registry: &Registry) {
-    state
-        .connectivity
-        .enter_degraded(|| registry.change_all(|gate, now| gate.go_offline(now)));
 }
 
 impl CacheSync {
     /// Runs until `stop` is cancelled.
     pub(crate) fn run(self, stop: CancellationToken) -> impl Future<Output = ()> + Send {
         // Created here, because the runtime may end before it polls the future.
-        let guard = StopGuard {
-            pool: self.pool.clone(),
-            registry: self.registry.clone(),
-            state: self.state.clone(),
-            stop: stop.clone(),
-        };
+        let guard = StopGuard(self.clone(), stop.clone());
         async move {
             self.run_until(stop).await;
             drop(guard);
@@ -90,18 +75,14 @@ impl CacheSync {
     }
 
     async fn run_until(self, stop: CancellationToken) {
-        let registrations =
-            registration::send_unanswered(self.pool.clone(), self.registry.clone(), self.state.clone());
-        let permits =
-            permits::ask_in_background(self.pool.clone(), self.registry.clone(), self.state.clone());
         let hooks = self.state.hooks.run(self.state.connectivity.online_changes());
         tokio::select! {
             biased;
             () = stop.cancelled() => {}
             () = self.state.stalls.run() => {}
             () = hooks => {}
-            () = registrations => {}
-            () = permits => {}
+            () = registration::send_unanswered(&self.pool, &self.registry, &self.state) => {}
+            () = permits::ask_in_background(&self.pool, &self.registry, &self.state) => {}
             () = self.state.timers.run() => {}
             () = node_search::run(&self) => {}
             // Last, because there may always be another message.
@@ -164,7 +145,8 @@ impl CacheSync {
     }
 
     pub(super) fn enter_degraded_mode(&self) {
-        enter_degraded_mode(&self.state, &self.registry);
+        let go_offline = || self.registry.change_all(|gate, now| gate.go_offline(now));
+        self.state.connectivity.enter_degraded(go_offline);
     }
 
     /// A dead node is noticed after two pings or heartbeats.

@@ -83,12 +83,13 @@ enum Message {
 
 impl ReportQueue {
     pub(crate) fn new(
-        reporter: Reporter,
+        mut reporter: Reporter,
         client: Arc<ClientState>,
         registry: Arc<Registry>,
         report_interval: Duration,
     ) -> Self {
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        reporter.client = Some(client.info.clone());
         let task = ReportTask {
             reporter,
             client: client.clone(),
@@ -216,7 +217,7 @@ struct ReportTask {
 impl Drop for ReportTask {
     /// The runtime can end before the task, e.g. when `main` returns without `Client::close`.
     fn drop(&mut self) {
-        give_up(&self.client, &self.registry, self.reporter.pool().last_error());
+        give_up(&self.client, &self.registry, self.reporter.pool.last_error());
     }
 }
 
@@ -274,7 +275,7 @@ impl ReportTask {
                 }
                 () = sleep => {}
                 () = client.urgent_added.notified(), if !has_early => continue,
-                () = client.short_interval.shortened() => continue,
+                () = client.short_interval.shortened.notified() => continue,
             }
             match due {
                 Due::All => self.collect(),
@@ -368,11 +369,11 @@ impl ReportTask {
             .iter()
             .for_each(|circuit| circuit.change(|gate, _| gate.on_batch_done()));
         let (registered, unknown) = self.register(not_found, queue).await;
-        let mut not_found = unknown;
-        if !registered.items.is_empty() {
-            not_found.append(self.send_items(registered, queue).await);
-        }
-        add(&self.client.reports.not_found, not_found.outcomes());
+        let still_missing = self.send_items(registered, queue).await;
+        add(
+            &self.client.reports.not_found,
+            unknown.outcomes() + still_missing.outcomes(),
+        );
         flushes
     }
 
@@ -387,7 +388,9 @@ impl ReportTask {
         let mut not_found = Batch::default();
         let mut pauses = pauses();
         let dropped = counters.dropped.load(Ordering::Relaxed);
-        self.reporter.set_dropped_outcomes(dropped);
+        if let Some(info) = &mut self.reporter.client {
+            info.dropped_outcomes = dropped;
+        }
         if std::mem::replace(&mut self.logged_drops, dropped) < dropped && !queue.is_closed() {
             tracing::warn!(
                 dropped,
@@ -429,7 +432,9 @@ impl ReportTask {
                 add(&counters.unknown, outcomes);
                 Err(error)
             }
-            Err(ReportError::Refused(error @ Error::Denied { .. })) if self.reporter.lacked_rights() => {
+            Err(ReportError::Refused(error @ Error::Denied { .. }))
+                if self.reporter.lacked_rights.load(Ordering::Relaxed) =>
+            {
                 if self.denied.insert(&first) {
                     let circuit = escaped(&first);
                     tracing::warn!(%error, circuit, "the cluster refuses the outcomes of this scope");
@@ -438,13 +443,13 @@ impl ReportTask {
                 Err(error)
             }
             Err(ReportError::Refused(Error::Other { status })) if status.code() == Code::Unimplemented => {
-                self.reporter.pool().on_low_level(&status);
+                self.reporter.pool.on_low_level(&status);
                 add(&counters.refused, outcomes);
                 Err(Error::Other { status })
             }
             Err(ReportError::Refused(error) | ReportError::Pending(error)) => {
                 tracing::warn!(%error, outcomes, "the cluster refused outcomes");
-                self.reporter.pool().set_last_error(&error.to_string());
+                self.reporter.pool.set_last_error(&error.to_string());
                 add(&counters.refused, outcomes);
                 Err(error)
             }
@@ -534,8 +539,8 @@ impl ReportTask {
     async fn register(&self, not_found: Batch, queue: &mpsc::Receiver<Message>) -> (Batch, Batch) {
         let (mut registered, mut others) = (Batch::default(), Batch::default());
         let cluster = self.client.cluster_id();
-        let answered = self.reporter.cluster_id();
-        let is_replaced = !cluster.is_empty() && !answered.is_empty() && cluster != answered;
+        let answered = &self.reporter.cluster_id;
+        let is_replaced = !cluster.is_empty() && !answered.is_empty() && cluster != *answered;
         let mut done = HashMap::new();
         for (item, origin) in not_found.items.into_iter().zip(not_found.origins) {
             let Origin::Circuit(circuit) = &origin else {
@@ -553,7 +558,7 @@ impl ReportTask {
                     let is_registered = match register {
                         Some(register) => {
                             let is_closed = || queue.is_closed();
-                            register_for_report(self.reporter.pool(), circuit, &register, is_closed).await
+                            register_for_report(&self.reporter.pool, circuit, &register, is_closed).await
                         }
                         // Somebody may have registered it since the cluster responded, e.g. another
                         // client.
@@ -563,12 +568,10 @@ impl ReportTask {
                     is_registered
                 }
             };
-            let items = if is_registered {
-                &mut registered
-            } else {
-                &mut others
-            };
-            items.push(item, origin);
+            match is_registered {
+                true => registered.push(item, origin),
+                false => others.push(item, origin),
+            }
         }
         (registered, others)
     }

@@ -68,7 +68,7 @@ pub enum ReportError {
 /// If the future of a call is dropped, its batch stays pending, as after the deadline.
 #[derive(Debug)]
 pub struct Reporter {
-    pool: Arc<Pool>,
+    pub(super) pool: Arc<Pool>,
     timeout: Duration,
     id: u128,
     ids: Arc<SessionIds>,
@@ -76,11 +76,12 @@ pub struct Reporter {
     sequence: u64,
     pending: Option<Pending>,
     /// The cluster that acknowledged the last batch. Empty: none has.
-    cluster_id: String,
-    /// See [`Reporter::lacked_rights`].
-    lacked_rights: AtomicBool,
-    /// Set for the reports of cached circuits.
-    client: Option<v1::ClientInfo>,
+    pub(super) cluster_id: String,
+    /// Whether the last response was `PERMISSION_DENIED`. [`Error::Denied`] also stands for unknown
+    /// tokens.
+    pub(super) lacked_rights: AtomicBool,
+    /// Set for the reports of cached circuits, which use `Fleet.Sync`.
+    pub(super) client: Option<v1::ClientInfo>,
 }
 
 /// A batch that is not acknowledged yet.
@@ -130,36 +131,6 @@ impl Reporter {
         };
         reporter.start_session();
         reporter
-    }
-
-    /// Uses `Fleet.Sync` if the cluster has it.
-    pub(crate) fn of_client(self, client: v1::ClientInfo) -> Self {
-        Self {
-            client: Some(client),
-            ..self
-        }
-    }
-
-    /// Sets what the next batches tell the cluster about lost outcomes.
-    pub(crate) fn set_dropped_outcomes(&mut self, outcomes: u64) {
-        if let Some(client) = &mut self.client {
-            client.dropped_outcomes = outcomes;
-        }
-    }
-
-    pub(crate) fn pool(&self) -> &Pool {
-        &self.pool
-    }
-
-    /// The cluster that acknowledged the last batch. Empty if it is not known.
-    pub(crate) fn cluster_id(&self) -> &str {
-        &self.cluster_id
-    }
-
-    /// Whether the last response was `PERMISSION_DENIED`. [`Error::Denied`] also stands for unknown
-    /// tokens.
-    pub(crate) fn lacked_rights(&self) -> bool {
-        self.lacked_rights.load(Relaxed)
     }
 
     /// Sends outcomes, and waits for the acknowledgement until the client's timeout.

@@ -266,13 +266,6 @@ impl Pool {
         }
     }
 
-    /// Drops all connections. Their tasks have ended with the runtime that they were made in.
-    pub(crate) fn drop_all_connections(&self) {
-        for node in 0..self.nodes.len() {
-            self.drop_connection(node);
-        }
-    }
-
     /// Adds to an error that no node responded which endpoints do not lead to a node.
     pub(crate) fn explain(&self, mut error: Error) -> Error {
         if let Error::Unreachable { message, .. } = &mut error {

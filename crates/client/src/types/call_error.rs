@@ -10,7 +10,7 @@ use brama_core::circuit::StateName;
 use brama_core::command::reply::Admission;
 pub use brama_core::status::shedding::RejectionCause as SheddingRejectionCause;
 
-use crate::types::displayed;
+use crate::types::displayed::NOT_MADE;
 use crate::types::error::Error;
 
 /// Why [`Circuit::call`](crate::Circuit::call) has no result.
@@ -123,7 +123,7 @@ struct RejectionText<'a>(StateName, RejectionCause, Option<&'a str>);
 impl fmt::Display for RejectionText<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self(state, cause, reason) = *self;
-        displayed::on_not_made_displayed(state == StateName::HalfOpen);
+        NOT_MADE.set(Some(state == StateName::HalfOpen));
         let (name, why) = (cause.name(), cause.explanation(reason));
         if matches!(
             cause,
@@ -138,7 +138,7 @@ impl fmt::Display for RejectionText<'_> {
 
 /// What is wrong. The error itself has the details.
 fn summary(error: &Error) -> &'static str {
-    displayed::on_not_made_displayed(false);
+    NOT_MADE.set(Some(false));
     match error {
         Error::NoClient => "the program has no client",
         Error::NotFound { .. } => "its circuit is not registered",

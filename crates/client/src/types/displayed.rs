@@ -7,8 +7,3 @@ thread_local! {
     /// Set if the last error was a [`NotMade`](crate::NotMade): whether its circuit was half-open.
     pub(crate) static NOT_MADE: Cell<Option<bool>> = const { Cell::new(None) };
 }
-
-/// The `Display` of a [`NotMade`](crate::NotMade) calls this.
-pub(crate) fn on_not_made_displayed(is_half_open: bool) {
-    NOT_MADE.set(Some(is_half_open));
-}

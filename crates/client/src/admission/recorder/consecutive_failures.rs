@@ -12,6 +12,7 @@ use brama_core::report::Summary;
 
 use crate::admission::failure_rule::Kind;
 use crate::admission::gate::{Gate, OnUnreachable, Phase};
+use crate::admission::hold::Hold;
 use crate::admission::schedule::Urgency;
 use crate::admission::ticket::Ticket;
 use crate::outcome::secrets::Reason;
@@ -100,7 +101,11 @@ impl Gate {
         if self.settings.on_unreachable != OnUnreachable::Allow {
             let reason = reason.and_then(Reason::into_public);
             let reason = reason.unwrap_or_else(|| "the last calls of this client have failed".into());
-            self.holds.begin(now + self.settings.acquire_timeout, reason);
+            self.hold.get_or_insert(Hold {
+                until: now + self.settings.acquire_timeout,
+                reason,
+                is_sent: false,
+            });
             self.shadow_breaker.open(self.view.rules.offline, now);
         }
     }

@@ -124,7 +124,7 @@ impl Gate {
             take(item);
         }
         // All outcomes are in this batch, so its answer ends a hold and the wait for a probe.
-        self.holds.on_sent();
+        self.hold.iter_mut().for_each(|hold| hold.is_sent = true);
         self.probes.on_sent();
         true
     }
@@ -132,7 +132,7 @@ impl Gate {
     /// Handles the answer to the last batch, after its views. That can end a hold.
     pub fn on_batch_done(&mut self) {
         self.effects.wakes |= self.probes.on_answered();
-        if self.holds.on_answered() {
+        if self.hold.take_if(|hold| hold.is_sent).is_some() {
             self.effects.wakes = true;
             // If the answer was late, the offline breaker has decided meanwhile.
             if !self.offline.is_suspended && self.phase == Phase::Closed {

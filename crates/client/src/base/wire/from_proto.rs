@@ -239,16 +239,12 @@ fn metadata(metadata: BTreeMap<String, String>) -> Metadata {
     metadata.into_iter().collect()
 }
 
-fn time(time: Option<Timestamp>) -> Result<ClusterTime, Error> {
+pub(crate) fn time(time: Option<Timestamp>) -> Result<ClusterTime, Error> {
     optional_time(time).ok_or_else(|| missing("time"))
 }
 
 fn optional_time(time: Option<Timestamp>) -> Option<ClusterTime> {
     time.as_ref().map(convert::cluster_time)
-}
-
-pub(crate) fn progress_time(progress: &v1::Progress) -> Result<ClusterTime, Error> {
-    time(progress.time)
 }
 
 fn invalid(refusal: &Refusal) -> Error {

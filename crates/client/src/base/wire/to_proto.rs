@@ -1,16 +1,11 @@
 //! Conversions from core types to messages, where `brama_proto` has none.
 
 use brama_core::Refusal;
-use brama_core::command::PermitId;
 use brama_core::command::bulk::BulkAction;
 use brama_proto::v1;
 use brama_proto::v1::bulk_request::Action;
 
 use crate::types::error::Error;
-
-pub(crate) fn permit(permit: PermitId) -> Vec<u8> {
-    permit.0.to_be_bytes().to_vec()
-}
 
 /// A request that has only this action.
 pub(crate) fn bulk_action(action: &BulkAction) -> Result<v1::BulkRequest, Error> {

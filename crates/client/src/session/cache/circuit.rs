@@ -132,7 +132,7 @@ impl CachedCircuit {
             this: this.clone(),
             fast_path: CachePadded::new(AtomicU64::new(FastPath::OFF.0)),
             sample_threshold: AtomicU32::new(0),
-            sample_phase: gate.sampler().phase,
+            sample_phase: gate.sampler.phase,
             counters: ThreadCounters::new(),
             state: Mutex::new(State {
                 gate,
@@ -427,7 +427,7 @@ impl CachedCircuit {
         let log = &self.client.rejection_log;
         let has_lines = state.rejections.follow(&self.name, &mut state.gate, log, now);
         let effects = self.publish(state, now);
-        let obeyed = state.gate.obeyed_state();
+        let obeyed = state.gate.obeyed_state;
         let is_new_state = std::mem::replace(&mut state.shown, obeyed) != obeyed;
         if is_new_state {
             self.shown.set(obeyed);
@@ -460,7 +460,7 @@ impl CachedCircuit {
         state.generation = fast_path.map_or(state.generation, |(generation, _)| generation);
         let fast_path = fast_path
             .and_then(|(generation, matters)| FastPath::new(generation, matters, gate.marks_fast_calls()));
-        let (fast_path, threshold) = (fast_path.unwrap_or(FastPath::OFF), gate.sampler().threshold);
+        let (fast_path, threshold) = (fast_path.unwrap_or(FastPath::OFF), gate.sampler.threshold);
         // A write would take them from the caches of all processors.
         if self.fast_path.load(Ordering::Relaxed) != fast_path.0 {
             self.fast_path.store(fast_path.0, Ordering::Release);

@@ -162,11 +162,8 @@ impl ClientState {
     /// Updates the clock with the time of a message that arrived now. Returns the cluster time, as
     /// far as the client knows it.
     pub(crate) fn observe_time(&self, time: ClusterTime) -> ClusterTime {
-        let now = Instant::now();
-        self.clock
-            .lock()
-            .get_or_insert(ClusterClock::new(time, now))
-            .observe(time, now)
+        let (at, mut clock) = (Instant::now(), self.clock.lock());
+        clock.get_or_insert(ClusterClock { time, at }).observe(time, at)
     }
 
     /// The cluster time, as far as the client knows it.

@@ -8,16 +8,12 @@ use brama_core::ClusterTime;
 /// little later, so the message with the shortest delay gives the best estimate.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClusterClock {
-    time: ClusterTime,
-    at: Instant,
+    pub(super) time: ClusterTime,
+    /// When the message with that time arrived.
+    pub(super) at: Instant,
 }
 
 impl ClusterClock {
-    /// An estimate from one message, which arrived at `at`.
-    pub(super) fn new(time: ClusterTime, at: Instant) -> Self {
-        Self { time, at }
-    }
-
     /// Improves the estimate if this message was faster than those before. Returns the cluster time
     /// at its arrival.
     pub(super) fn observe(&mut self, time: ClusterTime, at: Instant) -> ClusterTime {
@@ -41,7 +37,10 @@ mod tests {
         let (start, time) = (Instant::now(), |second: u64| {
             ClusterTime::from_micros(second * 1_000_000)
         });
-        let mut clock = ClusterClock::new(time(5), start);
+        let mut clock = ClusterClock {
+            time: time(5),
+            at: start,
+        };
         let mut observe = |sent, arrived| clock.observe(time(sent), start + Duration::from_secs(arrived));
         assert_eq!(
             observe(4, 1),

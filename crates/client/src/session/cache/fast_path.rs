@@ -101,16 +101,11 @@ impl CallKey {
         self.0 & (SHARES | FLAG) == SHARES | FLAG
     }
 
-    /// The tick before a call of the fast path.
-    fn tick(self) -> Tick {
-        Tick((self.0 >> STATE_BITS) as u32)
-    }
-
     pub(super) fn location(self) -> Location {
         let number = (self.0 & STATE) >> SHIFT;
         match self.0 & IS_FAST {
             0 => Location::Stored(number as usize),
-            _ => Location::Key(number, self.tick()),
+            _ => Location::Key(number, Tick((self.0 >> STATE_BITS) as u32)),
         }
     }
 }

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 pub(crate) struct ShortInterval {
     /// The interval in milliseconds, or [`NEVER`].
     interval: AtomicU64,
-    shortened: Notify,
+    pub(crate) shortened: Notify,
 }
 
 const NEVER: u64 = u64::MAX;
@@ -47,11 +47,6 @@ impl ShortInterval {
         self.interval.store(NEVER, Ordering::Relaxed);
         self.interval
             .fetch_min(find().map_or(NEVER, millis), Ordering::Relaxed);
-    }
-
-    /// Waits until the interval is shorter.
-    pub(crate) async fn shortened(&self) {
-        self.shortened.notified().await;
     }
 }
 

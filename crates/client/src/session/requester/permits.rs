@@ -1,7 +1,6 @@
 //! Asks the cluster for permits: for a call that waits, with [`send_acquire`], or in the
 //! background. See "Probes" in docs/internals/protocol.md.
 
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use brama_core::CircuitName;
@@ -12,7 +11,6 @@ use brama_proto::v1;
 
 use crate::admission::{Gate, NoAnswer};
 use crate::base::wire::from_proto;
-use crate::base::wire::to_proto;
 use crate::session::cache::CachedCircuit;
 use crate::session::cache::client_state::ClientState;
 use crate::session::cache::registry::Registry;
@@ -27,12 +25,7 @@ pub(crate) type Answer = Result<(Admission, Duration), RequestError>;
 /// Runs for ever, and sends the requests for which no call waits. Each time that it is woken, it
 /// sends one for each circuit that wants a permit. The gate keeps a granted permit for the next
 /// call.
-pub(in crate::session) async fn ask_in_background(
-    pool: Arc<Pool>,
-    registry: Arc<Registry>,
-    state: Arc<ClientState>,
-) {
-    let (pool, registry) = (&*pool, &*registry);
+pub(in crate::session) async fn ask_in_background(pool: &Pool, registry: &Registry, state: &ClientState) {
     loop {
         state.permit_wanted.notified().await;
         let wanted = registry.all().into_iter().filter_map(|circuit| {
@@ -75,7 +68,7 @@ pub(crate) async fn send_acquire(
 ) -> Answer {
     let acquire = v1::AcquireRequest {
         name: Some(name.into()),
-        permit_id: to_proto::permit(permit),
+        permit_id: permit.0.to_be_bytes().to_vec(),
     };
     let idempotency = acquire.idempotency();
     let request = v1::SyncRequest {

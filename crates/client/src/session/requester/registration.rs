@@ -231,7 +231,7 @@ pub(crate) async fn register_for_report(
 
 /// Sends the registrations that got no answer, because the program started while the cluster was
 /// away. It also declares the policies of circuits that no call has found missing. Never ends.
-pub(crate) async fn send_unanswered(pool: Arc<Pool>, registry: Arc<Registry>, state: Arc<ClientState>) {
+pub(crate) async fn send_unanswered(pool: &Pool, registry: &Registry, state: &ClientState) {
     loop {
         state.registration_unanswered.notified().await;
         let mut pauses = pauses();
@@ -239,7 +239,7 @@ pub(crate) async fn send_unanswered(pool: Arc<Pool>, registry: Arc<Registry>, st
             // The program may register or unregister the circuit meanwhile.
             while let Some(register) = circuit.read(|gate| gate.registration.unanswered()) {
                 let deadline = Instant::now() + TIMEOUT;
-                let result = send_register(&pool, &circuit, &register, deadline).await;
+                let result = send_register(pool, &circuit, &register, deadline).await;
                 if let Err(error) = &result
                     && error.is_temporary()
                 {
