@@ -64,6 +64,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
+use brama_core::CircuitName;
 use brama_core::circuit::StateName;
 use brama_core::command::query::CircuitStatus;
 use brama_core::command::reply::Reply;
@@ -71,7 +72,6 @@ use brama_core::command::{Caller, Command, PermitId, ReportBatch, ReportItem, Se
 use brama_core::event::Event;
 use brama_core::policy::Expiry;
 use brama_core::report::{Outcome, Summary};
-use brama_core::{CircuitName, Metadata};
 use brama_proto::v1::circuits_server::CircuitsServer;
 use brama_proto::v1::cluster_server::ClusterServer;
 use brama_proto::v1::control_server::ControlServer;
@@ -90,6 +90,7 @@ use crate::base::random;
 #[cfg(feature = "macros")]
 pub use crate::global::scope::{with_client, with_client_blocking};
 use crate::transport::in_memory::InMemory;
+use crate::types::error::not_registered;
 use crate::{Circuit, CircuitMode, Client, ClientBuilder, Error};
 
 /// The longest time of [`FakeCluster::settle`].
@@ -317,10 +318,8 @@ impl FakeCluster {
 
     /// All events that the cluster keeps: the last 100,000.
     pub fn events(&self) -> Vec<Arc<Event>> {
-        let (mut events, mut after) = (
-            Vec::new(),
-            self.state.read(|machine| machine.oldest_revision()) - 1,
-        );
+        let mut events = Vec::new();
+        let mut after = self.state.read(|machine| machine.oldest_revision()) - 1;
         loop {
             let page = self.state.events_after(after);
             match page.last() {
@@ -343,9 +342,7 @@ impl FakeCluster {
     /// [`Error::NotFound`].
     pub fn status(&self, name: &CircuitName) -> Result<CircuitStatus, Error> {
         let found = self.state.read(|machine| machine.status(name));
-        let mut status = found.ok_or_else(|| Error::NotFound {
-            message: format!("no circuit is registered as {name}"),
-        })?;
+        let mut status = found.ok_or_else(|| not_registered(name))?;
         // Clients get the status with its condition.
         status.condition = Some(brama_proto::convert::condition_of(&(&status).into()));
         Ok(status)
@@ -384,20 +381,13 @@ impl FakeCluster {
 
     fn report(&self, name: &CircuitName, outcome: Outcome, permit: Option<PermitId>) -> Result<(), Error> {
         let item = ReportItem {
-            name: name.clone(),
-            generation: None,
             permit,
-            summary: Summary::of(outcome),
             reason: (outcome == Outcome::Failure).then(|| Arc::from("failed by a test")),
-            metadata: Metadata::new(),
-            details: None,
+            ..ReportItem::new(name.clone(), Summary::of(outcome))
         };
-        let items = vec![item];
         self.apply(Command::Report(ReportBatch {
-            session: None,
-            items,
-            is_deciding: false,
-            client: None,
+            items: vec![item],
+            ..ReportBatch::default()
         }))
     }
 

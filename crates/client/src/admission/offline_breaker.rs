@@ -481,10 +481,8 @@ impl OfflineBreaker {
     fn apply_report(&mut self, outcomes: Outcomes, generation: Option<u64>, permit: Option<PermitId>) {
         let items = vec![PendingItem::new(generation, permit, outcomes).into_item(&self.name)];
         self.apply(Command::Report(ReportBatch {
-            session: None,
             items,
-            is_deciding: false,
-            client: None,
+            ..ReportBatch::default()
         }));
     }
 

@@ -117,10 +117,7 @@ impl<'a> Permit<'a> {
     /// Converts this permit into one without a lifetime.
     pub fn into_owned(self) -> OwnedPermit {
         let this = ManuallyDrop::new(self);
-        OwnedPermit {
-            cached: this.cached.to_arc(),
-            key: Some(this.key),
-        }
+        OwnedPermit::new(this.cached.to_arc(), this.key)
     }
 }
 

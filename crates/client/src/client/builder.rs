@@ -311,7 +311,7 @@ impl ClientBuilder {
 
     pub(crate) fn pool(&self) -> Result<Pool, Error> {
         if self.is_standalone() {
-            return Ok(Pool::standalone());
+            return Ok(Pool::default());
         }
         let mut pool = Pool::new(&self.ordered_endpoints(), self.credentials.read()?)?;
         if !self.keeps_order {

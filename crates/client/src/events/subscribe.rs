@@ -28,7 +28,7 @@ use crate::base::wire::from_proto;
 use crate::base::wire::selection;
 use crate::transport::attempt_error::{AttemptError, Unavailable};
 use crate::transport::pool::Pool;
-use crate::transport::retry::pauses;
+use crate::transport::retry::{not_connected, pauses};
 use crate::types::cursor::Cursor;
 use crate::types::error::Error;
 
@@ -251,15 +251,13 @@ impl Events {
             stream: None,
             revision: None,
             no_quorum_since: None,
-            has_failed: false,
             token: None,
         };
         // The first message has the start position. After it, the subscription can continue on any
         // node.
         let first = reader.first(Instant::now() + timeout).await?;
-        let rest = futures::stream::unfold(reader, |mut reader| async move {
-            let item = reader.next().await?;
-            Some((item, reader))
+        let rest = futures::stream::try_unfold(reader, |mut reader| async move {
+            Ok(Some((reader.next().await?, reader)))
         });
         let stream = futures::stream::iter(first.map(Ok)).chain(rest).boxed();
         Ok(Self { stream })
@@ -290,7 +288,6 @@ struct EventReader {
     /// The revision of the last event or progress.
     revision: Option<u64>,
     no_quorum_since: Option<Instant>,
-    has_failed: bool,
     /// The token with which `stream` was opened.
     token: Option<BearerToken>,
 }
@@ -324,12 +321,8 @@ impl EventReader {
             };
             tried += 1;
             self.next_node();
-            let pause = if tried.is_multiple_of(self.pool.len()) {
-                pauses.next()
-            } else {
-                None
-            }
-            .unwrap_or_default();
+            let ends_round = tried.is_multiple_of(self.pool.len());
+            let pause = ends_round.then(|| pauses.next()).flatten().unwrap_or_default();
             if Instant::now() + pause >= deadline {
                 let error = unavailable.into_error(self.pool.len().min(tried), started.elapsed());
                 return Err(self.pool.explain(error));
@@ -338,15 +331,15 @@ impl EventReader {
         }
     }
 
-    /// The next item, from any node. `None` after an error.
-    async fn next(&mut self) -> Option<Result<ClientEvent, Error>> {
+    /// The next item, from any node.
+    async fn next(&mut self) -> Result<ClientEvent, Error> {
         let (mut pauses, mut tried) = (pauses(), 0_usize);
-        while !self.has_failed {
-            match self.step().await {
-                Ok(Step::Item(item)) => return Some(Ok(item)),
-                Ok(Step::Skipped) => (pauses, tried) = (crate::transport::retry::pauses(), 0),
-                Ok(Step::Replaced) => {}
-                Ok(Step::Lost(error)) => {
+        loop {
+            match self.step().await? {
+                Step::Item(item) => return Ok(item),
+                Step::Skipped => (pauses, tried) = (crate::transport::retry::pauses(), 0),
+                Step::Replaced => {}
+                Step::Lost(error) => {
                     let node = self.pool.address(self.node);
                     tracing::debug!(%node, ?error, "a subscription continues on another node");
                     self.next_node();
@@ -355,13 +348,8 @@ impl EventReader {
                         tokio::time::sleep(pauses.next().unwrap_or(OPEN_TIMEOUT)).await;
                     }
                 }
-                Err(error) => {
-                    self.has_failed = true;
-                    return Some(Err(error));
-                }
             }
         }
-        None
     }
 
     fn next_node(&mut self) {
@@ -402,27 +390,20 @@ impl EventReader {
             None => match tokio::time::timeout(OPEN_TIMEOUT, self.open()).await {
                 Ok(Ok(stream)) => self.stream.insert(stream),
                 Ok(Err(error)) => return lost_or_failed(error),
-                Err(_) => {
-                    return Ok(Step::Lost(Unavailable::NotConnected(
-                        "no response in time".to_owned(),
-                    )));
-                }
+                Err(_) => return lost_or_failed(not_connected("no response in time")),
             },
         };
         match tokio::time::timeout(SILENCE_TIMEOUT, stream.message()).await {
             Ok(Ok(Some(message))) => self.on_message(message),
             Ok(Ok(None)) => Ok(Step::Lost(Unavailable::NotServing("the stream ended".to_owned()))),
             Ok(Err(status)) => lost_or_failed(status.into()),
-            Err(_) => Ok(Step::Lost(Unavailable::NotConnected(format!(
-                "no message for {SILENCE_TIMEOUT:?}"
-            )))),
+            Err(_) => lost_or_failed(not_connected(&format!("no message for {SILENCE_TIMEOUT:?}"))),
         }
     }
 
     async fn open(&mut self) -> Result<Streaming<v1::SubscribeResponse>, AttemptError> {
         let channel = self.pool.dedicated_channel(self.node).await;
-        let channel = channel
-            .map_err(|message| AttemptError::NotApplied(Unavailable::NotConnected(message.to_string())))?;
+        let channel = channel.map_err(|message| not_connected(&message))?;
         self.token = channel.token().cloned();
         let request = self.subscription.request(&self.from);
         EventsClient::new(channel)
@@ -437,24 +418,20 @@ impl EventReader {
         let step = match message.message {
             Some(Message::Event(event)) => {
                 self.check_order(event.revision)?;
-                if !from_proto::knows(&event) {
-                    self.from = From::After(cursor);
-                    return Ok(Step::Skipped);
+                let known = from_proto::knows(&event).then(|| from_proto::event(event));
+                match known
+                    .transpose()?
+                    .filter(|event| self.subscription.selects(event))
+                {
+                    Some(event) => Step::Item(ClientEvent::Event {
+                        event: Box::new(event),
+                        cursor: cursor.clone(),
+                    }),
+                    None => Step::Skipped,
                 }
-                let event = Box::new(from_proto::event(event)?);
-                if !self.subscription.selects(&event) {
-                    self.from = From::After(cursor);
-                    return Ok(Step::Skipped);
-                }
-                Step::Item(ClientEvent::Event {
-                    event,
-                    cursor: cursor.clone(),
-                })
             }
             Some(Message::Progress(progress)) => self.on_progress(&progress, cursor.clone())?,
-            None => {
-                return Err(Error::protocol("the message is neither an event nor progress"));
-            }
+            None => return Err(Error::protocol("the message is neither an event nor progress")),
         };
         self.from = From::After(cursor);
         Ok(step)
@@ -476,19 +453,15 @@ impl EventReader {
     }
 
     fn on_progress(&mut self, progress: &v1::Progress, cursor: Cursor) -> Result<Step, Error> {
-        if self.revision.is_some_and(|before| progress.revision < before) {
-            return Err(Error::protocol(format!(
-                "progress went back to event {}",
-                progress.revision
-            )));
+        let revision = progress.revision;
+        if self.revision.is_some_and(|before| revision < before) {
+            return Err(Error::protocol(format!("progress went back to event {revision}")));
         }
-        if self.subscription.selects_all() && self.revision.is_some_and(|before| progress.revision > before) {
-            return Err(Error::protocol(format!(
-                "progress to event {}, which was not sent",
-                progress.revision
-            )));
+        if self.subscription.selects_all() && self.revision.is_some_and(|before| revision > before) {
+            let problem = format!("progress to event {revision}, which was not sent");
+            return Err(Error::protocol(problem));
         }
-        self.revision = Some(progress.revision);
+        self.revision = Some(revision);
         if progress.has_quorum {
             self.no_quorum_since = None;
         } else if self.no_quorum_since.get_or_insert_with(Instant::now).elapsed() > NO_QUORUM_TIMEOUT {
@@ -501,7 +474,7 @@ impl EventReader {
         }
         let time = from_proto::time(progress.time)?;
         Ok(Step::Item(ClientEvent::Progress {
-            revision: progress.revision,
+            revision,
             has_quorum: progress.has_quorum,
             time,
             cursor,

@@ -1,6 +1,5 @@
 //! Watches: a snapshot of circuits, followed by their events.
 
-use std::collections::VecDeque;
 use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -57,23 +56,18 @@ impl Watch {
         timeout: Duration,
         selection: Subscription,
     ) -> Result<Self, Error> {
-        let mut reader = WatchReader {
+        let reader = WatchReader {
             pool,
             timeout,
             selection,
-            events: None,
-            ready: VecDeque::new(),
-            has_failed: false,
         };
-        let first = reader.start().await?;
-        reader.ready.push_back(first);
-        let stream = futures::stream::unfold(reader, |mut reader| async move {
-            let item = reader.next().await?;
-            Some((item, reader))
+        let (first, events) = reader.start().await?;
+        let rest = futures::stream::try_unfold((reader, events), |(reader, mut events)| async move {
+            let item = reader.next(&mut events).await?;
+            Ok(item.map(|item| (item, (reader, events))))
         });
-        Ok(Self {
-            stream: stream.boxed(),
-        })
+        let stream = futures::stream::iter([Ok(first)]).chain(rest).boxed();
+        Ok(Self { stream })
     }
 }
 
@@ -96,41 +90,27 @@ struct WatchReader {
     timeout: Duration,
     /// The circuits.
     selection: Subscription,
-    events: Option<Events>,
-    ready: VecDeque<WatchItem>,
-    has_failed: bool,
 }
 
 impl WatchReader {
-    async fn next(&mut self) -> Option<Result<WatchItem, Error>> {
-        while !self.has_failed {
-            if let Some(item) = self.ready.pop_front() {
-                return Some(Ok(item));
-            }
-            let Some(events) = &mut self.events else {
-                return None;
-            };
-            match events.next().await {
-                Some(Ok(ClientEvent::Event { event, .. })) => return Some(Ok(WatchItem::Event(event))),
-                Some(Ok(ClientEvent::Progress { .. })) => {}
-                Some(Err(error)) if needs_snapshot(&error) => match self.restart().await {
-                    Ok(snapshot) => return Some(Ok(snapshot)),
-                    Err(error) => return self.fail(error),
-                },
-                Some(Err(error)) => return self.fail(error),
-                None => return None,
+    async fn next(&self, events: &mut Events) -> Result<Option<WatchItem>, Error> {
+        while let Some(event) = events.next().await {
+            match event {
+                Ok(ClientEvent::Event { event, .. }) => return Ok(Some(WatchItem::Event(event))),
+                Ok(ClientEvent::Progress { .. }) => {}
+                Err(error) if needs_snapshot(&error) => {
+                    let snapshot;
+                    (snapshot, *events) = self.restart().await?;
+                    return Ok(Some(snapshot));
+                }
+                Err(error) => return Err(error),
             }
         }
-        None
-    }
-
-    fn fail(&mut self, error: Error) -> Option<Result<WatchItem, Error>> {
-        self.has_failed = true;
-        Some(Err(error))
+        Ok(None)
     }
 
     /// Starts again, also if the cluster is away for long.
-    async fn restart(&mut self) -> Result<WatchItem, Error> {
+    async fn restart(&self) -> Result<(WatchItem, Events), Error> {
         loop {
             match self.start().await {
                 // The request was already retried until the timeout.
@@ -144,7 +124,7 @@ impl WatchReader {
     }
 
     /// Reads the snapshot, and subscribes to the events after it.
-    async fn start(&mut self) -> Result<WatchItem, Error> {
+    async fn start(&self) -> Result<(WatchItem, Events), Error> {
         let (names, selector) = self.selection.watched();
         let request = v1::WatchRequest {
             names,
@@ -185,11 +165,9 @@ impl WatchReader {
         }
         let circuits = from_proto::circuits(circuits)?;
         let subscription = self.selection.clone().from(From::After(Cursor::from(cursor)));
-        self.events = Some(Events::open(self.pool.clone(), self.timeout, subscription).await?);
-        Ok(WatchItem::Snapshot {
-            circuits,
-            revision: synced.revision,
-        })
+        let events = Events::open(self.pool.clone(), self.timeout, subscription).await?;
+        let revision = synced.revision;
+        Ok((WatchItem::Snapshot { circuits, revision }, events))
     }
 }
 

@@ -10,7 +10,7 @@ use brama_core::limits::{
 use brama_core::report::meaning::Facts;
 use brama_core::report::{Order, Outcome, Summary};
 use brama_core::types::text::cut;
-use brama_core::{CircuitName, Metadata, Name, Refusal, check_reason};
+use brama_core::{CircuitName, Name, Refusal, check_reason};
 use brama_proto::convert::class_name;
 
 use crate::admission::outcomes::item_details;
@@ -24,15 +24,7 @@ pub struct Item(pub(crate) ReportItem);
 impl Item {
     /// The outcomes in `summary`.
     pub fn new(name: CircuitName, summary: Summary) -> Self {
-        Self(ReportItem {
-            name,
-            generation: None,
-            permit: None,
-            summary,
-            reason: None,
-            metadata: Metadata::new(),
-            details: None,
-        })
+        Self(ReportItem::new(name, summary))
     }
 
     /// An item with one outcome.

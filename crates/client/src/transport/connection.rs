@@ -10,9 +10,10 @@ use http::Uri;
 use tonic::transport::Endpoint;
 
 use super::address;
-use super::identify::{ConnectError, identify, with_causes};
+use super::identify::{ConnectError, identify};
 use super::nodes::{Node, Nodes};
 use super::tls::{BoxError, Channel, Credentials};
+use crate::outcome::reason;
 
 /// The longest time to connect. It normally takes one round trip.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -69,21 +70,10 @@ impl Attempt {
     async fn connect(&self, uri: &Uri, address_index: usize) -> Result<Channel, ConnectError> {
         let [connect_timeout, identify_timeout] =
             [CONNECT_TIMEOUT, IDENTIFY_TIMEOUT].map(|time| time + self.extra_time);
-        let (channel, address) =
-            match tokio::time::timeout(connect_timeout, self.dial(uri, address_index)).await {
-                Ok(Ok(connected)) => connected,
-                Ok(Err(error)) => {
-                    return Err(ConnectError::unreachable(format!(
-                        "{uri}: {}",
-                        with_causes(&*error)
-                    )));
-                }
-                Err(_) => {
-                    return Err(ConnectError::timeout(format!(
-                        "{uri}: connect timeout after {connect_timeout:?}"
-                    )));
-                }
-            };
+        let dialed = tokio::time::timeout(connect_timeout, self.dial(uri, address_index)).await;
+        let (channel, address) = dialed
+            .map_err(|_| ConnectError::timeout(format!("{uri}: connect timeout after {connect_timeout:?}")))?
+            .map_err(|error| ConnectError::unreachable(format!("{uri}: {}", reason::of_error(&*error))))?;
         match tokio::time::timeout(identify_timeout, identify(channel.clone(), self.extra_time)).await {
             Ok(Ok(has_holds)) => {
                 if let Some(has_holds) = has_holds {

@@ -15,6 +15,7 @@ use tonic_types::StatusExt;
 
 use super::tls::Channel;
 use crate::outcome::class::TONIC_TIMEOUT;
+use crate::outcome::reason;
 
 /// A node that is still recovering its state waits for this long, and then says so.
 const NODE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -104,23 +105,9 @@ fn describe(status: &Status) -> String {
             "it accepts only encrypted connections: enable the feature `tls`, and set `ClientBuilder::ca_file`"
                 .to_owned()
         }
-        Some(cause) => with_causes(cause),
+        // tonic's own text is only `transport error`.
+Some(cause) => reason::of_error(cause),
         None if status.message().is_empty() => format!("it answered {:?}", status.code()),
         None => format!("it answered {:?}: {}", status.code(), status.message()),
     }
-}
-
-/// The error with its causes. tonic's own text is only `transport error`.
-pub(super) fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let more = error.to_string();
-        if !text.ends_with(&more) {
-            text.push_str(": ");
-            text.push_str(&more);
-        }
-        cause = error.source();
-    }
-    text
 }

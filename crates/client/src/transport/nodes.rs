@@ -17,7 +17,7 @@ use super::identify::ConnectError;
 /// How long an endpoint is not used after another kind of server answered there.
 const OTHER_SERVER_PAUSE: Duration = Duration::from_secs(10);
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Nodes {
     list: RwLock<Vec<Arc<Node>>>,
     /// Whether all nodes are down.
@@ -25,7 +25,7 @@ pub(super) struct Nodes {
     pub(super) last_error: Mutex<Option<Arc<str>>>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Node {
     pub(super) uri: Uri,
     /// Which of the addresses of the name this node has.
@@ -45,8 +45,7 @@ impl Nodes {
     pub(super) fn new(endpoints: Vec<Uri>) -> Self {
         Self {
             list: RwLock::new(endpoints.into_iter().map(|uri| Node::new(uri, 0)).collect()),
-            are_down: watch::Sender::new(false),
-            last_error: Mutex::new(None),
+            ..Self::default()
         }
     }
 
@@ -115,11 +114,7 @@ impl Node {
         Arc::new(Self {
             uri,
             address_index,
-            connection: Mutex::new(None),
-            other_server: Mutex::new(None),
-            is_down: AtomicBool::new(false),
-            has_timed_out: AtomicBool::new(false),
-            connected_at: Mutex::new(None),
+            ..Self::default()
         })
     }
 

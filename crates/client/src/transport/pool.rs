@@ -18,7 +18,7 @@ use crate::types::error::Error;
 /// One connection to each node, and the node to use first.
 ///
 /// A connection is made when it is needed, and replaced when it breaks.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Pool {
     /// Empty for a standalone client.
     nodes: Arc<Nodes>,
@@ -54,23 +54,8 @@ impl Pool {
         Ok(Self {
             nodes: Arc::new(Nodes::new(endpoints)),
             credentials,
-            ..Self::standalone()
+            ..Self::default()
         })
-    }
-
-    /// A pool without nodes.
-    pub(crate) fn standalone() -> Self {
-        Self {
-            nodes: Arc::new(Nodes::new(Vec::new())),
-            rotation: 0,
-            preferred: AtomicUsize::new(0),
-            moved: Notify::new(),
-            has_holds: Arc::default(),
-            extra_time_ms: AtomicU32::new(0),
-            reconnect_at: Mutex::new(None),
-            warned_at: Mutex::new(None),
-            credentials: Credentials::default(),
-        }
     }
 
     pub(crate) fn is_standalone(&self) -> bool {

@@ -193,7 +193,7 @@ where
     }
 }
 
-fn not_connected(message: &str) -> AttemptError {
+pub(crate) fn not_connected(message: &str) -> AttemptError {
     AttemptError::NotApplied(Unavailable::NotConnected(message.to_owned()))
 }
 

@@ -182,8 +182,8 @@ pub(crate) fn event(event: v1::Event) -> Result<Event, Error> {
         time: time(event.time)?,
         name: event.name.map(|given| name(Some(given))).transpose()?,
         kind,
-        previous_state: optional_state(event.previous_state).unwrap_or_default(),
-        new_state: optional_state(event.new_state).unwrap_or_default(),
+        previous_state: convert::state_named(event.previous_state),
+        new_state: convert::state_named(event.new_state),
         failure_count: event.failure_count,
         cause,
         reason: event.reason.map(Arc::from),
@@ -204,17 +204,8 @@ fn name(name: Option<v1::CircuitName>) -> Result<CircuitName, Error> {
 }
 
 fn state(number: i32) -> Result<StateName, Error> {
-    optional_state(number)?.ok_or_else(|| missing("state"))
-}
-
-fn optional_state(number: i32) -> Result<Option<StateName>, Error> {
-    match v1::State::try_from(number) {
-        Ok(v1::State::Unspecified) => Ok(None),
-        Ok(v1::State::Closed) => Ok(Some(StateName::Closed)),
-        Ok(v1::State::Open) => Ok(Some(StateName::Open)),
-        Ok(v1::State::HalfOpen) => Ok(Some(StateName::HalfOpen)),
-        Err(_) => Err(Error::protocol(format!("unknown state {number}"))),
-    }
+    v1::State::try_from(number).map_err(|_| Error::protocol(format!("unknown state {number}")))?;
+    convert::state_named(number).ok_or_else(|| missing("state"))
 }
 
 fn kind(event: &v1::Event) -> Result<EventKind, Error> {

@@ -79,7 +79,6 @@ impl ThreadCounters {
 /// through a lock, so the new owner sees what the last one counted.
 struct ThreadNumber(usize);
 
-#[derive(Default)]
 struct Numbers {
     free: BinaryHeap<Reverse<usize>>,
     next: usize,
