@@ -98,11 +98,8 @@ impl OwnedRuntime {
 
     /// Runs `work` and waits for its result.
     fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
-        match &self.0 {
-            Some(runtime) => runtime.block_on(work),
-            // Only `drop` takes it.
-            None => unreachable!("the runtime exists until it is dropped"),
-        }
+        let runtime = self.0.as_ref().expect("only `drop` takes the runtime");
+        runtime.block_on(work)
     }
 }
 
@@ -188,28 +185,19 @@ impl Circuit {
     /// The circuit with the same identifier in this scope.
     #[must_use]
     pub fn scope(&self, scope: impl Into<Name>) -> Self {
-        Self {
-            circuit: self.circuit.scope(scope),
-            runtime: self.runtime.clone(),
-        }
+        self.with(self.circuit.scope(scope))
     }
 
     /// As [`Circuit::follow_deployment`](crate::Circuit::follow_deployment).
     #[must_use]
     pub fn follow_deployment(&self) -> Self {
-        Self {
-            circuit: self.circuit.follow_deployment(),
-            runtime: self.runtime.clone(),
-        }
+        self.with(self.circuit.follow_deployment())
     }
 
     /// As [`Circuit::keep_policy`](crate::Circuit::keep_policy).
     #[must_use]
     pub fn keep_policy(&self) -> Self {
-        Self {
-            circuit: self.circuit.keep_policy(),
-            runtime: self.runtime.clone(),
-        }
+        self.with(self.circuit.keep_policy())
     }
 
     /// As [`Circuit::declare`](crate::Circuit::declare).
@@ -296,6 +284,11 @@ impl Circuit {
         self.call_and_complete(work, |result| {
             with_client_error(|| classify(result).ending_of(result))
         })
+    }
+
+    fn with(&self, circuit: circuit::Circuit) -> Self {
+        let runtime = self.runtime.clone();
+        Self { circuit, runtime }
     }
 
     fn call_and_complete<T, E>(

@@ -197,7 +197,7 @@ impl Client {
         options: Configure,
         global: GlobalOptions,
     ) -> Result<(EffectivePolicy, bool), Error> {
-        self.set_config(None, options, Some(global.into())).await
+        self.set_config(None, options, Some(global), None).await
     }
 
     /// A new session, for programs that batch outcomes themselves. [`Circuit::call`] and the other

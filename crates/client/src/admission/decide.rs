@@ -272,12 +272,9 @@ impl Gate {
     /// Begins a request for which no call waits, if one is due. Returns the permit's id and the
     /// deadline. The request ends with [`Gate::on_late_permit`] or [`Gate::on_no_answer`].
     pub fn request_in_background(&mut self, now: Instant) -> Option<(PermitId, Instant)> {
-        (std::mem::take(&mut self.probes.is_wanted) && self.probes.begin_request(1, now)).then(|| {
-            (
-                PermitId(self.random.random()),
-                now + self.settings.acquire_timeout,
-            )
-        })
+        let begins = std::mem::take(&mut self.probes.is_wanted) && self.probes.begin_request(1, now);
+        let timeout = self.settings.acquire_timeout;
+        begins.then(|| (PermitId(self.random.random()), now + timeout))
     }
 
     /// Rejects a call that has got no permit in time.
@@ -387,13 +384,8 @@ impl Gate {
     /// Whether an outer call of this generation still shares its slot, after so many failed inner
     /// calls. Otherwise all calls inside a long one would escape shedding.
     pub fn shares_slot(&self, generation: u64, failures: u8) -> bool {
-        generation == self.generation
-            && failures
-                < if self.view.is_down() {
-                    1
-                } else {
-                    MAX_INNER_FAILURES
-                }
+        let has_failed = failures >= MAX_INNER_FAILURES || (failures > 0 && self.view.is_down());
+        generation == self.generation && !has_failed
     }
 
     /// Decides without the cluster, as the program's [`OnUnreachable`] says.

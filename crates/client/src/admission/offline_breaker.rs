@@ -191,13 +191,10 @@ impl OfflineBreaker {
 
     /// Replaces the options that the program sets. The state stays.
     pub(super) fn set_policy(&mut self, policy: &Policy) {
-        let (register, without_options) = (
-            self.register(for_one_reporter(policy)),
-            self.register(for_one_reporter(&Policy::default())),
-        );
+        let register = self.register(for_one_reporter(policy));
         // The machine refuses options that conflict with the defaults. It still needs a circuit.
         if self.apply(register).is_none() && self.machine.status(&self.name).is_none() {
-            self.apply(without_options);
+            self.apply(self.register(for_one_reporter(&Policy::default())));
         }
         self.update_closed();
     }

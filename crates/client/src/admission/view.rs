@@ -213,14 +213,8 @@ impl Rules {
 }
 
 impl CachedView {
-    pub(super) fn of(
-        View {
-            message: view,
-            status,
-            time,
-        }: &View,
-        now: Instant,
-    ) -> Self {
+    pub(super) fn of(received: &View, now: Instant) -> Self {
+        let view = &received.message;
         let state = match view.admit() {
             v1::Admit::All => Some(StateName::Closed),
             v1::Admit::None => Some(StateName::Open),
@@ -253,9 +247,9 @@ impl CachedView {
             }),
             has_mode: view.mode.is_some(),
             rules: Rules::of(view),
-            status: status.clone().map(|circuit| KnownStatus {
+            status: received.status.clone().map(|circuit| KnownStatus {
                 circuit,
-                time: *time,
+                time: received.time,
                 arrived_at: now,
             }),
         }

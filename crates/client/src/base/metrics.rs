@@ -16,16 +16,10 @@ const STATE: &str = "brama_client_circuit_state";
 
 pub(crate) fn add_outcomes(item: &ReportItem) {
     // A stream counts once, at its end.
-    let streams = item
-        .details
-        .as_ref()
-        .map(|details| details.streams)
-        .unwrap_or_default();
+    let streams = item.details.as_ref().map_or_default(|details| details.streams);
+    let successes = item.summary.successes - streams.first_items + streams.completed;
     let counts = [
-        (
-            "success",
-            item.summary.successes - streams.first_items + streams.completed,
-        ),
+        ("success", successes),
         ("failure", item.summary.failures),
         ("ignored", item.summary.ignored),
         ("slow", item.summary.slow),

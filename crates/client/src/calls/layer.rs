@@ -11,7 +11,6 @@ use std::error::Error;
 use std::fmt::Display;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -208,7 +207,10 @@ impl<R> Classify<R, tonic::Status> for GrpcStatus {
     }
 
     fn failure(&self, result: Result<&R, &tonic::Status>, reason: String) -> Failure {
-        with_retry_after(reason, result.err().and_then(retry_after::of_grpc_status))
+        Failure {
+            retry_after: result.err().and_then(retry_after::of_grpc_status),
+            ..Failure::new(reason)
+        }
     }
 }
 
@@ -216,7 +218,8 @@ impl<R> Classify<R, tonic::Status> for GrpcStatus {
 pub(crate) fn with_headers(reason: String, headers: Option<&http::HeaderMap>) -> Failure {
     Failure {
         retry_hint: headers.and_then(retry_after::hint),
-        ..with_retry_after(reason, headers.and_then(retry_after::of_headers))
+        retry_after: headers.and_then(retry_after::of_headers),
+        ..Failure::new(reason)
     }
 }
 
@@ -234,15 +237,6 @@ pub(crate) fn forbidden_for_now<'a>(
         only_if_adaptive: true,
         ..Failure::new(status.to_string())
     })
-}
-
-/// A failure with the class of its reason.
-fn with_retry_after(reason: String, retry_after: Option<Duration>) -> Failure {
-    let failure = Failure::new(reason);
-    match retry_after {
-        Some(after) => failure.retry_after(after),
-        None => failure,
-    }
 }
 
 impl GrpcStatus {

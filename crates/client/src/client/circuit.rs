@@ -259,10 +259,8 @@ impl Circuit {
         register.policy.validate()?;
         register.metadata.validate()?;
         if self.follows_deployment == Some(true) && register.if_exists != IfExists::Keep {
-            return Err(Error::InvalidArgument {
-                field: "if_exists".into(),
-                message: "a policy that follows the deployment needs `IfExists::Keep`".into(),
-            });
+            let message = "a policy that follows the deployment needs `IfExists::Keep`";
+            return Err(Error::invalid("if_exists", message));
         }
         let cached = self.cached()?;
         if self.client.pool().is_standalone() {
@@ -378,7 +376,9 @@ impl Circuit {
     /// [`Error::NotFound`], [`Error::InvalidArgument`], [`Error::OutcomeUnknown`], or the cluster
     /// did not respond.
     pub async fn configure(&self, options: Configure) -> Result<(EffectivePolicy, bool), Error> {
-        self.client.set_config(Some(&self.name), options, None).await
+        self.client
+            .set_config(Some(&self.name), options, None, None)
+            .await
     }
 
     /// Opens the circuit manually. `expiry` applies to this opening only. `None`: as the policy

@@ -42,35 +42,22 @@ impl Variables<'_> {
     ///
     /// The credentials belong to `BRAMA_ENDPOINTS`: they are not sent to endpoints of the program.
     pub(crate) fn complete(self, settings: &mut ClientBuilder) -> Result<(), Error> {
-        self.parse(
-            &mut settings.standalone,
-            ("BRAMA_STANDALONE", "true or false"),
-            boolean,
-        )?;
-        self.parse(
-            &mut settings.warn_unseen,
-            ("BRAMA_WARN_UNSEEN", "true or false"),
-            boolean,
-        )?;
-        self.parse(&mut settings.stream, ("BRAMA_STREAM", "true or false"), boolean)?;
-        self.parse(
-            &mut settings.reasons,
-            ("BRAMA_REASONS", "text or type"),
-            |text| match text {
-                "text" => Some(Reasons::Text),
-                "type" => Some(Reasons::Type),
-                _ => None,
-            },
-        )?;
-        self.parse(
-            &mut settings.timeout,
-            ("BRAMA_TIMEOUT", "a time such as 5s or 500ms"),
-            |text| {
-                humantime::parse_duration(text)
-                    .ok()
-                    .filter(|time| !time.is_zero())
-            },
-        )?;
+        let flag = |setting, name| self.parse(setting, (name, "true or false"), boolean);
+        flag(&mut settings.standalone, "BRAMA_STANDALONE")?;
+        flag(&mut settings.warn_unseen, "BRAMA_WARN_UNSEEN")?;
+        flag(&mut settings.stream, "BRAMA_STREAM")?;
+        let variable = ("BRAMA_REASONS", "text or type");
+        self.parse(&mut settings.reasons, variable, |text| match text {
+            "text" => Some(Reasons::Text),
+            "type" => Some(Reasons::Type),
+            _ => None,
+        })?;
+        let variable = ("BRAMA_TIMEOUT", "a time such as 5s or 500ms");
+        self.parse(&mut settings.timeout, variable, |text| {
+            humantime::parse_duration(text)
+                .ok()
+                .filter(|time| !time.is_zero())
+        })?;
         if settings.actor.is_none() {
             settings.actor = self.text("BRAMA_SERVICE").map(Into::into);
         }
@@ -138,10 +125,7 @@ fn boolean(text: &str) -> Option<bool> {
 }
 
 fn invalid(name: &str, problem: &str) -> Error {
-    Error::InvalidArgument {
-        field: name.to_owned(),
-        message: format!("{name} {problem}"),
-    }
+    Error::invalid(name, format!("{name} {problem}"))
 }
 
 #[cfg(test)]

@@ -23,8 +23,7 @@ impl Circuit {
         &self,
         options: impl IntoIterator<Item = PolicyOption>,
     ) -> Result<(EffectivePolicy, bool), Error> {
-        let options = clearing(options);
-        self.client().set_config(Some(self.name()), options, None).await
+        self.configure(clearing(options)).await
     }
 
     /// As [`Circuit::configure`], if nobody has changed the policy of the circuit since it had this
@@ -38,8 +37,8 @@ impl Circuit {
         revision: u64,
         options: Configure,
     ) -> Result<(EffectivePolicy, bool), Error> {
-        let request = self.client().config_request(Some(self.name()), &options, None);
-        self.client().configure_if(revision, request).await
+        let (client, name) = (self.client(), Some(self.name()));
+        client.set_config(name, options, None, Some(revision)).await
     }
 }
 
@@ -53,7 +52,7 @@ impl Client {
         &self,
         options: impl IntoIterator<Item = PolicyOption>,
     ) -> Result<(EffectivePolicy, bool), Error> {
-        self.set_config(None, clearing(options), None).await
+        self.set_config(None, clearing(options), None, None).await
     }
 
     /// As [`Client::configure`], if nobody has changed the cluster's default policy since it had
@@ -67,8 +66,7 @@ impl Client {
         options: Configure,
         global: GlobalOptions,
     ) -> Result<(EffectivePolicy, bool), Error> {
-        let request = self.config_request(None, &options, Some(global.into()));
-        self.configure_if(revision, request).await
+        self.set_config(None, options, Some(global), Some(revision)).await
     }
 
     /// The policy of a circuit, or the cluster's defaults.
@@ -93,46 +91,20 @@ impl Client {
         &self,
         name: Option<&CircuitName>,
         options: Configure,
-        global: Option<v1::GlobalOptions>,
+        global: Option<GlobalOptions>,
+        if_revision: Option<u64>,
     ) -> Result<(EffectivePolicy, bool), Error> {
-        self.send_config(self.config_request(name, &options, global))
-            .await
-    }
-
-    fn config_request(
-        &self,
-        name: Option<&CircuitName>,
-        options: &Configure,
-        global: Option<v1::GlobalOptions>,
-    ) -> v1::ConfigureRequest {
         let (actor, origin) = self.caller();
-        v1::ConfigureRequest {
+        let request = v1::ConfigureRequest {
             name: name.map(Into::into),
             policy: Some((&options.set).into()),
             clear: option_names(&options.clear),
-            global,
+            global: global.map(Into::into),
             actor,
             origin,
-            if_revision: None,
-            release: false,
-            manual_only: false,
-            reason: None,
-        }
-    }
-
-    async fn configure_if(
-        &self,
-        revision: u64,
-        request: v1::ConfigureRequest,
-    ) -> Result<(EffectivePolicy, bool), Error> {
-        let request = v1::ConfigureRequest {
-            if_revision: Some(revision),
-            ..request
+            if_revision,
+            ..Default::default()
         };
-        self.send_config(request).await
-    }
-
-    async fn send_config(&self, request: v1::ConfigureRequest) -> Result<(EffectivePolicy, bool), Error> {
         let response = self.call(request).await?;
         policy_notes::warn_of_hidden(&response.hidden);
         Ok((from_proto::effective(response.policy)?, response.changed))

@@ -333,11 +333,7 @@ impl Write for BoundedText {
     fn write_str(&mut self, part: &str) -> fmt::Result {
         let fitting = cut(part, self.max_bytes - self.text.len());
         self.text.push_str(fitting);
-        if fitting.len() == part.len() {
-            Ok(())
-        } else {
-            Err(fmt::Error)
-        }
+        (fitting.len() == part.len()).then_some(()).ok_or(fmt::Error)
     }
 }
 

@@ -226,19 +226,14 @@ impl<'a> Search<'a> {
     }
 
     fn on_answer(&mut self, node: usize, answer: Answer, watch: SeekingWatch) {
-        let CacheSync {
-            pool,
-            registry,
-            state,
-            ..
-        } = self.sync;
+        let CacheSync { pool, registry, .. } = self.sync;
         self.plan_next_request(node, &answer);
         match answer {
             Ok(responses) => {
                 for response in responses {
                     registry.on_modes(&response);
                     if !response.has_quorum {
-                        state.view_needs.on_no_quorum();
+                        self.sync.state.view_needs.on_no_quorum();
                     } else if !watch.is_offline {
                         // First, because a call registers a missing circuit at once.
                         self.move_to(node);

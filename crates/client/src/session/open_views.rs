@@ -79,30 +79,18 @@ pub(super) async fn open_views(request: ViewRequest) -> Option<Opened> {
 }
 
 /// `None`: the node has no quorum.
-async fn open(
-    ViewRequest {
-        pool,
-        client,
-        node,
-        request,
-        circuits,
-        mut tags,
-        has_stream,
-        ..
-    }: ViewRequest,
-) -> Result<Option<Opened>, Status> {
+async fn open(mut views: ViewRequest) -> Result<Option<Opened>, Status> {
+    let (node, circuits, has_stream) = (views.node, views.circuits, views.has_stream);
     // The connection of the reports: the streams are always read, so they never block it.
-    let channel = pool
-        .channel(node)
-        .await
-        .map_err(|error| Status::unavailable(&*error))?;
+    let channel = views.pool.channel(node).await;
+    let channel = channel.map_err(|error| Status::unavailable(&*error))?;
     // Without a stream, each answer has all views, because only they say how to report. A circuit
     // can have left the cache since its last view, and have returned without it.
     let watched = circuits
         .iter()
         .filter(|circuit| has_stream && circuit.read(Gate::is_watched));
     let tags: Tags = watched
-        .filter_map(|circuit| tags.remove_entry(circuit.name()))
+        .filter_map(|circuit| views.tags.remove_entry(circuit.name()))
         .collect();
     let ended = || Status::unavailable("the stream ended");
     let (mut messages, mut first) = (SelectAll::new(), Vec::new());
@@ -110,7 +98,7 @@ async fn open(
         let circuits = circuits.iter().map(|circuit| wanted(circuit, &tags)).collect();
         let request = v1::SyncRequest {
             circuits,
-            ..request.clone()
+            ..views.request.clone()
         };
         let mut stream = if has_stream {
             fleet::client(channel.clone())
@@ -125,7 +113,7 @@ async fn open(
         while more {
             let message = stream.next().await.ok_or_else(ended)??;
             if !message.has_quorum {
-                client.view_needs.on_no_quorum();
+                views.client.view_needs.on_no_quorum();
                 return Ok(None);
             }
             more = message.more;
@@ -137,16 +125,13 @@ async fn open(
                 .boxed(),
         );
     }
-    let circuits = circuits.len();
-    Ok(Some((
-        ViewStreams {
-            node,
-            circuits,
-            messages,
-            tags,
-        },
-        first,
-    )))
+    let streams = ViewStreams {
+        node,
+        circuits: circuits.len(),
+        messages,
+        tags,
+    };
+    Ok(Some((streams, first)))
 }
 
 /// The answers to `request` as a stream of views with heartbeats, for proxies that buffer.

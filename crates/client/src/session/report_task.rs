@@ -117,10 +117,7 @@ impl ReportQueue {
             slot.send(Message::Item(Box::new(item), reply_sender));
             reply.await.map_err(|_| stopped())?
         };
-        self.start();
-        tokio::time::timeout(timeout, exchange)
-            .await
-            .unwrap_or_else(|_| Err(still_queued(timeout)))
+        self.within(timeout, exchange).await
     }
 
     /// Waits until all outcomes and items so far are acknowledged or dropped.
@@ -133,10 +130,19 @@ impl ReportQueue {
                 .map_err(|_| stopped())?;
             done.await.map_err(|_| stopped())
         };
+        self.within(timeout, exchange).await
+    }
+
+    async fn within<T>(
+        &self,
+        waited: Duration,
+        work: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
         self.start();
-        tokio::time::timeout(timeout, exchange)
-            .await
-            .unwrap_or_else(|_| Err(still_queued(timeout)))
+        tokio::time::timeout(waited, work).await.map_err(|_| {
+            let message = "the report is still queued, and counts once it is sent".to_owned();
+            Error::OutcomeUnknown { waited, message }
+        })?
     }
 
     pub(crate) fn stats(&self) -> ReportStats {
@@ -513,13 +519,7 @@ impl ReportTask {
         let (counter, error) = match Code::from(code) {
             Code::PermissionDenied => (&counters.refused, Error::Denied { message }),
             Code::DeadlineExceeded => (&counters.unknown, unknown(&message)),
-            _ => (
-                &counters.refused,
-                Error::InvalidArgument {
-                    field: "item".to_owned(),
-                    message,
-                },
-            ),
+            _ => (&counters.refused, Error::invalid("item", message)),
         };
         add(counter, item.outcomes());
         let circuit = escaped(&item.0.name);
@@ -586,11 +586,6 @@ fn unknown(message: &str) -> Error {
         waited: Duration::ZERO,
         message: message.to_owned(),
     }
-}
-
-fn still_queued(waited: Duration) -> Error {
-    let message = "the report is still queued, and counts once it is sent".to_owned();
-    Error::OutcomeUnknown { waited, message }
 }
 
 fn stopped() -> Error {

@@ -278,11 +278,7 @@ impl Reporter {
         }
         let header = response.header.clone().unwrap_or_default();
         self.cluster_id = header.cluster_id;
-        let merged_into = self
-            .pending
-            .take()
-            .map(|pending| pending.merged_into)
-            .unwrap_or_default();
+        let merged_into = self.pending.take().map_or_default(|pending| pending.merged_into);
         let items = merged_into
             .into_iter()
             .map(|index| match response.results.get(index) {

@@ -292,12 +292,7 @@ impl ViewSync<'_> {
     /// Ends the offline state with the cached views, if the node is busy. It sends what has
     /// changed. New streams of all its clients would cost it the quorum again.
     fn resume(&mut self) -> bool {
-        let CacheSync {
-            pool,
-            registry,
-            state,
-            ..
-        } = self.sync;
+        let CacheSync { pool, registry, .. } = self.sync;
         let has_all = |tags: &Tags| {
             registry
                 .all()
@@ -314,9 +309,8 @@ impl ViewSync<'_> {
         self.plan.on_opened(streams.node);
         pool.use_only(streams.node);
         (self.opening, self.plan.open_at) = (None, None);
-        state
-            .connectivity
-            .enter_connected(|| registry.change_all(|gate, now| gate.go_online(now)));
+        let go_online = || registry.change_all(|gate, now| gate.go_online(now));
+        self.sync.state.connectivity.enter_connected(go_online);
         true
     }
 

@@ -5,7 +5,7 @@ use brama_core::command::reply::Reply;
 use brama_proto::status::refusal;
 use brama_proto::v1::control_server::Control;
 use brama_proto::{convert, v1};
-use tonic::Request;
+use tonic::{Request, Response};
 
 use super::services::{RpcResult, Services, unexpected};
 use crate::base::random;
@@ -14,11 +14,10 @@ use crate::base::random;
 impl Control for Services {
     async fn set_mode(&self, request: Request<v1::SetModeRequest>) -> RpcResult<v1::SetModeResponse> {
         match self.apply(convert::set_mode(request.into_inner()))? {
-            (Reply::Changed { circuit }, _) => Ok(v1::SetModeResponse {
+            (Reply::Changed { circuit }, _) => Ok(Response::new(v1::SetModeResponse {
                 header: None,
                 circuit: Some((&*circuit).into()),
-            }
-            .into()),
+            })),
             (reply, _) => Err(unexpected(&reply)),
         }
     }
@@ -26,15 +25,14 @@ impl Control for Services {
     async fn bulk(&self, request: Request<v1::BulkRequest>) -> RpcResult<v1::BulkResponse> {
         let bulk = convert::bulk(request.into_inner(), random::random());
         match self.apply(bulk.map(|bulk| Command::Bulk(Box::new(bulk))))? {
-            (Reply::Bulk(status), _) => Ok(v1::BulkResponse {
+            (Reply::Bulk(status), _) => Ok(Response::new(v1::BulkResponse {
                 removed: Some(status.kept.into()),
                 header: None,
                 command_id: status.id.to_be_bytes().to_vec(),
                 matched: status.matched,
                 changed: status.changed,
                 refused: status.refused,
-            }
-            .into()),
+            })),
             (reply, _) => Err(unexpected(&reply)),
         }
     }
@@ -48,15 +46,14 @@ impl Control for Services {
         let bulk = convert::bulk(command, 0).map_err(refusal)?;
         // All circuits are on one page, so there are no page tokens.
         let preview = self.reader_for(&bulk.selector).preview(&bulk, None, usize::MAX);
-        Ok(v1::PreviewBulkResponse {
+        Ok(Response::new(v1::PreviewBulkResponse {
             removed: Some(preview.kept.into()),
             header: None,
             circuits: preview.circuits.iter().map(Into::into).collect(),
             matched: preview.matched,
             refused: preview.refused,
             next_page_token: String::new(),
-        }
-        .into())
+        }))
     }
 
     async fn put_profile(
@@ -64,14 +61,11 @@ impl Control for Services {
         request: Request<v1::PutProfileRequest>,
     ) -> RpcResult<v1::PutProfileResponse> {
         match self.apply(convert::put_profile(request.into_inner()))? {
-            (Reply::ProfilePut { changed, revision }, _) => Ok(v1::PutProfileResponse {
-                header: None,
+            (Reply::ProfilePut { changed, revision }, _) => Ok(Response::new(v1::PutProfileResponse {
                 changed,
                 revision,
-                warnings: Vec::new(),
-                hidden: Vec::new(),
-            }
-            .into()),
+                ..Default::default()
+            })),
             (reply, _) => Err(unexpected(&reply)),
         }
     }
@@ -81,18 +75,17 @@ impl Control for Services {
         request: Request<v1::RemoveProfileRequest>,
     ) -> RpcResult<v1::RemoveProfileResponse> {
         match self.apply(Ok(convert::remove_profile(request.into_inner())))? {
-            (Reply::ProfileRemoved { existed }, _) => Ok(v1::RemoveProfileResponse {
+            (Reply::ProfileRemoved { existed }, _) => Ok(Response::new(v1::RemoveProfileResponse {
                 header: None,
                 existed,
-            }
-            .into()),
+            })),
             (reply, _) => Err(unexpected(&reply)),
         }
     }
 
     async fn set_limits(&self, request: Request<v1::SetLimitsRequest>) -> RpcResult<v1::SetLimitsResponse> {
         self.apply(Ok(convert::set_limits(request.into_inner())))?;
-        Ok(v1::SetLimitsResponse { header: None }.into())
+        Ok(Response::new(v1::SetLimitsResponse { header: None }))
     }
 
     async fn list_profiles(
@@ -101,10 +94,9 @@ impl Control for Services {
     ) -> RpcResult<v1::ListProfilesResponse> {
         self.check_reachable()?;
         let profiles = self.state.read(|machine| machine.profiles());
-        Ok(v1::ListProfilesResponse {
+        Ok(Response::new(v1::ListProfilesResponse {
             header: None,
             profiles: profiles.iter().map(Into::into).collect(),
-        }
-        .into())
+        }))
     }
 }

@@ -9,6 +9,7 @@ use futures::StreamExt;
 use tonic::{Request, Response};
 
 use super::services::{Messages, RpcResult, Services};
+use crate::transport::fleet::results_of;
 
 const PACE: v1::Pace = v1::Pace {
     report_ms: 0,
@@ -51,16 +52,7 @@ impl Fleet for Services {
             let response = self
                 .report(Request::new(v1::ReportRequest { session, items }))
                 .await?;
-            results.extend(
-                response
-                    .into_inner()
-                    .items
-                    .into_iter()
-                    .map(|item| v1::SyncItemResult {
-                        applied: Some(item),
-                        error: None,
-                    }),
-            );
+            results = results_of(response.into_inner().items);
         }
         for acquire in request.acquire {
             permits.push(v1::SyncPermit {

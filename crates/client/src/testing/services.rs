@@ -116,12 +116,8 @@ impl Services {
             begin,
             move |(mut position, mut ready, mut revision, mut reachable)| {
                 let services = services.clone();
-                let batch = if ready.is_empty() {
-                    services.state.events_after(position)
-                } else {
-                    Vec::new()
-                };
-                for event in batch {
+                let batch = ready.is_empty().then(|| services.state.events_after(position));
+                for event in batch.unwrap_or_default() {
                     position = event.revision;
                     if selects(&event) {
                         ready.push_back(event_message(cluster, &event));
@@ -183,10 +179,8 @@ impl Circuits for Services {
         let request = request.into_inner();
         // The clients share one process, and the clock stands still. So each counts as a new one,
         // and as the only caller.
-        let (level, now) = (
-            self.state.read(|machine| machine.feature_level()),
-            self.state.now(),
-        );
+        let level = self.state.read(|machine| machine.feature_level());
+        let now = self.state.now();
         let process = convert::declaring_process(&request, level, now).map(|process| Process {
             instance: Default::default(),
             started_at: now,
@@ -201,15 +195,13 @@ impl Circuits for Services {
             Ok(Command::Register(register)) => register.policy.clone(),
             _ => Policy::default(),
         };
-        match self.apply(command.map(|command| convert::declaration(command, process.clone())))? {
-            (
-                Reply::Registered {
-                    created,
-                    circuit,
-                    kept,
-                },
-                _,
-            ) => Ok(Response::new(v1::RegisterResponse {
+        let command = command.map(|command| convert::declaration(command, process.clone()));
+        match self.apply(command)?.0 {
+            Reply::Registered {
+                created,
+                circuit,
+                kept,
+            } => Ok(Response::new(v1::RegisterResponse {
                 header: None,
                 circuit: Some((&*circuit).into()),
                 created,
@@ -219,7 +211,7 @@ impl Circuits for Services {
                     convert::policy_note(machine, &circuit.name, &declared, process.as_ref())
                 }),
             })),
-            (reply, _) => Err(unexpected(&reply)),
+            reply => Err(unexpected(&reply)),
         }
     }
 
@@ -248,10 +240,8 @@ impl Circuits for Services {
     async fn get_config(&self, request: Request<v1::GetConfigRequest>) -> RpcResult<v1::GetConfigResponse> {
         self.check_reachable()?;
         let name = request.into_inner().name;
-        let name = name
-            .map(|name| convert::circuit_name(Some(&name)))
-            .transpose()
-            .map_err(refusal)?;
+        let name = name.map(|name| convert::circuit_name(Some(&name)));
+        let name = name.transpose().map_err(refusal)?;
         let config = self.state.read(|machine| convert::config(machine, name.as_ref()));
         let response = match (config, name) {
             (None, Some(name)) => return Err(not_found(&name)),
@@ -309,19 +299,16 @@ impl Circuits for Services {
         let permit = convert::permit_id(&message.permit_id).map_err(refusal)?;
         let permit = permit.unwrap_or_else(|| PermitId(random::random()));
         let name = convert::circuit_name(message.name.as_ref());
-        let circuit = name.clone();
-        let (Reply::Admission(mut admission), _) = self.apply(name.map(|name| Command::Acquire {
+        let command = name.clone().map(|name| Command::Acquire {
             name,
             permit,
             session: None,
-        }))?
-        else {
+        });
+        let (Reply::Admission(admission), _) = self.apply(command)? else {
             return Err(Status::internal("not an admission"));
         };
-        if let Some(rejection) = circuit.ok().and_then(|name| self.reject_by_ramp(&name)) {
-            admission = rejection;
-        }
-        Ok(Response::new(admission.into()))
+        let rejection = name.ok().and_then(|name| self.reject_by_ramp(&name));
+        Ok(Response::new(rejection.unwrap_or(admission).into()))
     }
 
     async fn report(&self, request: Request<v1::ReportRequest>) -> RpcResult<v1::ReportResponse> {

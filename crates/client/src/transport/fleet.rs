@@ -26,11 +26,7 @@ pub(crate) async fn report(
         let items = request.get_ref().items.len();
         let response = client(channel).sync(request).await?;
         let is_complete = response.get_ref().results.len() >= items;
-        return if is_complete {
-            Ok(response)
-        } else {
-            Err(incomplete())
-        };
+        return is_complete.then_some(response).ok_or_else(incomplete);
     }
     let request = request.map(|sync| v1::ReportRequest {
         session: sync.session,
@@ -42,17 +38,16 @@ pub(crate) async fn report(
             revision: report.revision,
             ..report.header.unwrap_or_default()
         }),
-        results: report
-            .items
-            .into_iter()
-            .map(|item| v1::SyncItemResult {
-                applied: Some(item),
-                error: None,
-            })
-            .collect(),
+        results: results_of(report.items),
         warning: report.warning,
         ..Default::default()
     }))
+}
+
+/// The replies of `Report`, as `Sync` has them.
+pub(crate) fn results_of(items: Vec<v1::ReportItemResponse>) -> Vec<v1::SyncItemResult> {
+    let result = |applied| v1::SyncItemResult { applied, error: None };
+    items.into_iter().map(Some).map(result).collect()
 }
 
 /// One attempt to get a permit, for the only entry of `acquire`. Also returns the response, for its

@@ -71,7 +71,7 @@ where
     let mut tried = 0_usize;
     let mut may_be_applied = false;
     let mut earlier = None;
-    loop {
+    let error = loop {
         let left = deadline.saturating_duration_since(Instant::now());
         let timeout = if idempotency.is_repeatable() {
             left.min(ATTEMPT_TIMEOUT + pool.extra_time())
@@ -86,12 +86,7 @@ where
             && deadline.saturating_duration_since(Instant::now()) <= 4 * DEADLINE_MARGIN;
         let last = match result {
             Ok(response) => return Ok(response),
-            Err(AttemptError::Final(error)) => {
-                return Err(RequestError {
-                    error,
-                    may_be_applied,
-                });
-            }
+            Err(AttemptError::Final(error)) => break error,
             Err(AttemptError::Unknown(message)) => {
                 may_be_applied = idempotency != Idempotency::ReadOnly;
                 if !stays {
@@ -100,14 +95,8 @@ where
                 let message = format!("{}: {message}", pool.address(node));
                 if !idempotency.is_repeatable() {
                     pool.advance(node);
-                    let error = Error::OutcomeUnknown {
-                        waited: started.elapsed(),
-                        message,
-                    };
-                    return Err(RequestError {
-                        error,
-                        may_be_applied,
-                    });
+                    let waited = started.elapsed();
+                    break Error::OutcomeUnknown { waited, message };
                 }
                 LastError::Unknown(message)
             }
@@ -132,14 +121,15 @@ where
                 && matches!(last, LastError::NotApplied(Unavailable::NotConnected(_)));
             let last = earlier.filter(|_| was_cut_short).unwrap_or(last);
             let error = last.into_error(pool.len().min(tried), started.elapsed(), may_be_applied);
-            return Err(RequestError {
-                error: pool.explain(error),
-                may_be_applied,
-            });
+            break pool.explain(error);
         }
         earlier = Some(last);
         tokio::time::sleep(pause).await;
-    }
+    };
+    Err(RequestError {
+        error,
+        may_be_applied,
+    })
 }
 
 /// Pauses between rounds. They grow, have jitter, and never end.
@@ -207,11 +197,7 @@ impl LastError {
     fn into_error(self, endpoints: usize, waited: Duration, may_be_applied: bool) -> Error {
         match self {
             Self::Unknown(message) if may_be_applied => Error::OutcomeUnknown { waited, message },
-            Self::Unknown(message) => Error::Unreachable {
-                endpoints,
-                waited,
-                message,
-            },
+            Self::Unknown(message) => Unavailable::NotConnected(message).into_error(endpoints, waited),
             // The last attempt was not applied, but an earlier one may have been.
             Self::NotApplied(unavailable) if may_be_applied => Error::OutcomeUnknown {
                 waited,

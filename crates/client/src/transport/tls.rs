@@ -59,13 +59,9 @@ pub(crate) struct Credentials {
 impl CredentialSources {
     /// Reads the files, so that a wrong path is an error at the start.
     pub(crate) fn read(&self) -> Result<Credentials, Error> {
-        let invalid = |field: &str, message: String| Error::InvalidArgument {
-            field: field.to_owned(),
-            message,
-        };
         if let Some(token) = &self.token {
             let read = token.read();
-            read.map_err(|error| invalid("token", format!("the token cannot be used: {error}")))?;
+            read.map_err(|error| Error::invalid("token", format!("the token cannot be used: {error}")))?;
         }
         Ok(Credentials {
             token: self.token.clone(),
@@ -74,12 +70,12 @@ impl CredentialSources {
             #[cfg(feature = "tls")]
             tls: if self.system_roots {
                 let loaded = ClientTls::with_system_roots(self.files.certificate.clone());
-                Some(loaded.map_err(|error| invalid("system_roots", error.to_string()))?)
+                Some(loaded.map_err(|error| Error::invalid("system_roots", error.to_string()))?)
             } else if self.files == ClientFiles::default() {
                 None
             } else {
                 let loaded = ClientTls::load(self.files.clone());
-                Some(loaded.map_err(|error| invalid("ca_file", error.to_string()))?)
+                Some(loaded.map_err(|error| Error::invalid("ca_file", error.to_string()))?)
             },
         })
     }
@@ -110,13 +106,11 @@ impl Credentials {
         if self.token.is_none() || may_send_token(address, self.encrypts()) {
             return Ok(());
         }
-        Err(Error::InvalidArgument {
-            field: "token".to_owned(),
-            message: format!(
-                "the token would be sent to {address} without encryption: enable the feature `tls`, and set \
+        let message = format!(
+            "the token would be sent to {address} without encryption: enable the feature `tls`, and set \
                  `ClientBuilder::ca_file`"
-            ),
-        })
+        );
+        Err(Error::invalid("token", message))
     }
 
     /// Whether the token file no longer has the token `used`. A file that is being written has

@@ -153,6 +153,11 @@ pub enum Error {
 }
 
 impl Error {
+    pub(crate) fn invalid(field: &str, message: impl Into<String>) -> Self {
+        let (field, message) = (field.to_owned(), message.into());
+        Self::InvalidArgument { field, message }
+    }
+
     pub(crate) fn protocol(what: impl Into<String>) -> Self {
         Self::Protocol { what: what.into() }
     }
@@ -197,10 +202,7 @@ impl From<brama_core::Refusal> for Error {
                 revision: Some(found),
                 message,
             },
-            _ => Self::InvalidArgument {
-                field: String::new(),
-                message,
-            },
+            _ => Self::invalid("", message),
         }
     }
 }

@@ -35,14 +35,9 @@ pub(crate) fn joined(earlier: &ReportItem, later: &ReportItem) -> Option<Option<
     if stays_apart(earlier) || stays_apart(later) {
         return None;
     }
-    let orders = [earlier, later].map(|item| {
-        item.details
-            .as_ref()
-            .map(|details| details.order.clone())
-            .unwrap_or_default()
-    });
-    let had_order = orders.iter().any(|order| !order.is_empty());
-    let [first, second] = orders;
+    let order_of = |item: &ReportItem| item.details.as_ref().map_or_default(|it| it.order.clone());
+    let (first, second) = (order_of(earlier), order_of(later));
+    let had_order = !first.is_empty() || !second.is_empty();
     let order = joined_order((first, &earlier.summary), (second, &later.summary));
     if had_order && order.is_empty() {
         return None;

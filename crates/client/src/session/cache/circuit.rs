@@ -475,18 +475,13 @@ impl CachedCircuit {
             must_report = false;
         }
         let effects = gate.take_effects();
+        let reports = &client.reports;
         if effects.outcomes + effects.dropped > 0 {
-            let counted = client
-                .reports
-                .counted
-                .fetch_add(effects.outcomes, Ordering::Relaxed);
+            let counted = reports.counted.fetch_add(effects.outcomes, Ordering::Relaxed);
             self.used_at.store(counted + effects.outcomes, Ordering::Relaxed);
         }
         if effects.dropped > 0 {
-            client
-                .reports
-                .dropped
-                .fetch_add(effects.dropped, Ordering::Relaxed);
+            reports.dropped.fetch_add(effects.dropped, Ordering::Relaxed);
         }
         if let Some(urgency) = effects.report {
             must_report |= !is_evicted;

@@ -231,11 +231,7 @@ impl Registry {
         }
         let time = convert::cluster_time(&header.cluster_time.unwrap_or_default());
         let time = self.client.observe_time(time);
-        for (circuit, view) in response
-            .views
-            .into_iter()
-            .filter_map(|view| self.read_view(view, time))
-        {
+        for (circuit, view) in self.read_views(response.views, time) {
             circuit.update(view, Source::Sync);
         }
     }
@@ -251,20 +247,22 @@ impl Registry {
             return;
         }
         let time = convert::cluster_time(&header.cluster_time.unwrap_or_default());
-        for (circuit, view) in response
-            .views
-            .iter()
-            .filter_map(|view| self.read_view(view.clone(), time))
-        {
+        for (circuit, view) in self.read_views(response.views.clone(), time) {
             circuit.change(|gate, now| gate.on_mode(&view, now));
         }
     }
 
-    /// `None` for errors and invalid views, which the stream logs.
-    fn read_view(&self, view: v1::CircuitView, time: ClusterTime) -> Option<(Arc<CachedCircuit>, View)> {
-        let name = convert::circuit_name(view.name.as_ref()).ok()?;
-        let circuit = self.get(&name).filter(|_| view.error.is_none())?;
-        Some((circuit, View::received(view, time).ok()?))
+    /// Skips errors and invalid views, which the stream logs.
+    fn read_views(
+        &self,
+        views: Vec<v1::CircuitView>,
+        time: ClusterTime,
+    ) -> impl Iterator<Item = (Arc<CachedCircuit>, View)> {
+        views.into_iter().filter_map(move |view| {
+            let name = convert::circuit_name(view.name.as_ref()).ok()?;
+            let circuit = self.get(&name).filter(|_| view.error.is_none())?;
+            Some((circuit, View::received(view, time).ok()?))
+        })
     }
 
     /// Limits the share of sampled calls of all circuits.

@@ -179,18 +179,12 @@ impl Line {
                     cause.name()
                 );
             }
-            Self::Admits(name) => {
-                tracing::info!("the circuit {} admits calls again", escaped(&name))
-            }
+            Self::Admits(name) => tracing::info!("the circuit {} admits calls again", escaped(&name)),
             Self::Missing(name) => {
                 tracing::info!("the circuit {} is not registered any more", escaped(&name))
             }
-            Self::MoreReject(count) => {
-                tracing::warn!("{count} more circuits reject calls")
-            }
-            Self::MoreAdmit(count) => {
-                tracing::info!("{count} more circuits admit calls again")
-            }
+            Self::MoreReject(count) => tracing::warn!("{count} more circuits reject calls"),
+            Self::MoreAdmit(count) => tracing::info!("{count} more circuits admit calls again"),
         }
     }
 }
