@@ -112,7 +112,7 @@ pub struct GrpcStatus;
 
 impl<R, E: Display> Classify<R, E> for ErrorIsFailure {
     fn classify(&self, result: Result<&R, &E>) -> Classified {
-        Classified::of(result)
+        result.map_or_else(Classified::of_text, |_| Classified::Success)
     }
 }
 

@@ -71,15 +71,6 @@ impl Classified {
         }
     }
 
-    /// The default: `Ok` is a success, `Err` is a failure with the error's text. The type of the
-    /// error need not give access to its causes.
-    pub(crate) fn of<T, E: Display>(result: Result<T, E>) -> Self {
-        match result {
-            Ok(_) => Self::Success,
-            Err(error) => Self::of_text(&error),
-        }
-    }
-
     /// The success that a response with this status is.
     #[cfg(feature = "tower")]
     pub(crate) fn answered(status: http::StatusCode) -> Self {

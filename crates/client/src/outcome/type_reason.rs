@@ -42,7 +42,10 @@ pub(crate) fn of(origin: &Origin, text: &str, facts: &Facts) -> String {
     };
     let innermost_type = facts.types.first().map(String::as_str);
     let name = innermost_type.filter(is_variant).unwrap_or(error_type);
-    let mut reason = Parts::after(name);
+    let mut reason = Parts {
+        text: name.to_owned(),
+        is_empty: true,
+    };
 
     let answer = deciding_member(facts).unwrap_or(facts);
     if answer.status != 0 {
@@ -130,13 +133,6 @@ struct Parts {
 }
 
 impl Parts {
-    fn after(name: &str) -> Self {
-        Self {
-            text: name.to_owned(),
-            is_empty: true,
-        }
-    }
-
     fn add(&mut self, part: impl Display) {
         let separator = match std::mem::take(&mut self.is_empty) {
             true if self.text.is_empty() => "",

@@ -16,13 +16,23 @@ use futures::{FutureExt, StreamExt};
 use tokio::time::Instant;
 
 use super::denied_scopes::DeniedScopes;
-use super::feed::{CacheSync, DENIED_RETRY, NO_QUORUM_TIMEOUT, REFRESH_DELAY, WatchPlan};
+use super::feed::CacheSync;
 use super::open_views::{Opened, Tags, ViewRequest, ViewStreams, fetch_views, open_views};
 use crate::admission::{Gate, Source, View};
 use crate::base::clock::sleep_until;
 use crate::base::random;
 use crate::base::wire::from_proto;
+use crate::session::cache::view_needs::SeekingWatch;
+use crate::transport::retry::pauses;
 use crate::types::error::Error;
+
+/// New circuits are collected for this long, so that one watch is opened for all of them.
+const REFRESH_DELAY: Duration = Duration::from_millis(2);
+/// A node without a quorum may be in the smaller part of a partition. After this time another node
+/// is tried.
+const NO_QUORUM_TIMEOUT: Duration = Duration::from_millis(500);
+/// How often a watch without some scopes is opened again. The token may have been replaced.
+const DENIED_RETRY: Duration = Duration::from_secs(30);
 
 /// After this process was stopped, its connection needs a moment to read what has arrived.
 const SILENCE_GRACE: Duration = Duration::from_millis(100);
@@ -40,7 +50,7 @@ const FEW_CIRCUITS: usize = 16;
 
 struct ViewSync<'a> {
     sync: &'a CacheSync,
-    plan: &'a mut WatchPlan,
+    plan: WatchPlan,
     streams: Option<ViewStreams>,
     /// The streams that are being opened, and whether they only return to the first node.
     opening: Option<(BoxFuture<'static, Option<Opened>>, bool)>,
@@ -62,8 +72,53 @@ struct ViewSync<'a> {
     denied: DeniedScopes,
 }
 
+/// When and where the next watch is opened.
+struct WatchPlan {
+    node: usize,
+    /// `None`: there is no need.
+    open_at: Option<Instant>,
+    pauses: Box<dyn Iterator<Item = Duration> + Send>,
+    /// Failed attempts in a row.
+    failed: usize,
+    /// When a node with a quorum last sent something, or could have sent something.
+    last_contact: Instant,
+}
+
+impl WatchPlan {
+    /// Opens another watch after `delay` at the latest.
+    fn open_within(&mut self, delay: Duration) {
+        let at = Instant::now() + delay;
+        self.open_at = Some(self.open_at.map_or(at, |earlier| earlier.min(at)));
+    }
+
+    fn on_opened(&mut self, node: usize) {
+        (self.node, self.failed, self.pauses) = (node, 0, Box::new(pauses()));
+    }
+
+    /// After a failed attempt. Only a whole round over all nodes ends with a pause of its own.
+    /// `min_pause` follows each attempt, twice and then four times as long.
+    fn try_next_node(&mut self, nodes: usize, min_pause: Duration) {
+        self.node = (self.node + 1) % nodes;
+        self.failed += 1;
+        let min_pause = min_pause * (1 << self.failed.min(2));
+        let pause = if self.failed.is_multiple_of(nodes) {
+            self.pauses.next().unwrap_or(REFRESH_DELAY).max(min_pause)
+        } else {
+            min_pause
+        };
+        self.open_within(pause);
+    }
+}
+
 /// Never ends.
-pub(super) async fn run(sync: &CacheSync, plan: &mut WatchPlan) {
+pub(super) async fn run(sync: &CacheSync) {
+    let plan = WatchPlan {
+        node: sync.pool.preferred(),
+        open_at: (sync.registry.additions() > 0).then(Instant::now),
+        pauses: Box::new(pauses()),
+        failed: 0,
+        last_contact: Instant::now(),
+    };
     let mut views = ViewSync {
         sync,
         plan,
@@ -86,7 +141,15 @@ pub(super) async fn run(sync: &CacheSync, plan: &mut WatchPlan) {
 
 impl ViewSync<'_> {
     async fn step(&mut self) {
-        self.sync.show_watch(self.plan, self.has_quorum);
+        let (additions, state) = (self.sync.registry.additions(), &self.sync.state);
+        let is_offline = state.connectivity.is_degraded();
+        let watch = SeekingWatch {
+            node: self.plan.node,
+            is_offline,
+            additions,
+        };
+        state.view_needs.on_watch((!self.has_quorum).then_some(watch));
+        let offline_at = (!is_offline).then(|| self.plan.last_contact + self.sync.unreachable_after);
         let may_open = self.opening.as_ref().is_none_or(|(_, is_return)| *is_return);
         if self.has_new_circuits && may_open && self.fetching.is_none() {
             self.plan_new_circuits();
@@ -100,7 +163,7 @@ impl ViewSync<'_> {
             () = self.sync.state.stalls.resumed.notified() => self.on_resumed(),
             Some(opened) = opened => self.on_opened(opened),
             () = self.sync.state.view_needs.found.notified() => if !self.has_quorum {
-                self.sync.follow_search(self.plan, &mut self.opening);
+                self.follow_search();
             },
             () = self.sync.registry.added.notified() => self.has_new_circuits = true,
             Some(response) = fetched => self.on_fetched(response),
@@ -108,7 +171,7 @@ impl ViewSync<'_> {
                 (self.plan.open_at, self.has_new_circuits, self.fetching) = (None, false, None);
                 self.opening = Some((self.open(self.plan.node), false));
             }
-            () = sleep_until(self.sync.degrade_at(self.plan)), if !self.has_quorum => self.sync.enter_degraded_mode(),
+            () = sleep_until(offline_at), if !self.has_quorum => self.sync.enter_degraded_mode(),
             () = sleep_until(self.leave_at) => self.leave(Duration::ZERO),
             () = sleep_until(return_at) => {
                 self.return_at = None;
@@ -122,6 +185,25 @@ impl ViewSync<'_> {
                 Some((_, false)) => self.silence = Some((Instant::now() + SILENCE_GRACE, true)),
                 _ => self.on_broken("the node sends no heartbeats"),
             },
+        }
+    }
+
+    /// Continues at the node that the node search has found. Drops an attempt on another one.
+    fn follow_search(&mut self) {
+        let node = self.sync.pool.preferred();
+        if std::mem::replace(&mut self.plan.node, node) != node {
+            self.opening = None;
+        }
+        if self.opening.is_none() {
+            self.plan.open_within(Duration::ZERO);
+        }
+    }
+
+    /// A watch broke. It worked until the time that it takes to notice that, even if the node had
+    /// nothing to send. `delay`: how long the client waits on purpose.
+    fn extend_contact(&mut self, delay: Duration) {
+        if let Some(earliest) = (Instant::now() + delay).checked_sub(self.sync.ping_interval() * 2) {
+            self.plan.last_contact = self.plan.last_contact.max(earliest);
         }
     }
 
@@ -262,10 +344,9 @@ impl ViewSync<'_> {
         }
         (self.has_quorum, self.leave_at) = (true, None);
         let header = message.header.unwrap_or_default();
-        let time = self.sync.on_contact(
-            self.plan,
-            convert::cluster_time(&header.cluster_time.unwrap_or_default()),
-        );
+        self.plan.last_contact = Instant::now();
+        state.connectivity.on_contact();
+        let time = state.observe_time(convert::cluster_time(&header.cluster_time.unwrap_or_default()));
         state.pace.set_report_ms(self.pace.report_ms);
         self.sync.registry.set_max_share(self.pace.max_share);
         if let Some(Ok(defaults)) = message
@@ -347,7 +428,7 @@ impl ViewSync<'_> {
         let delay = self.random_spread();
         *self.sync.pool.reconnect_at.lock() = (!delay.is_zero()).then(|| Instant::now() + delay);
         if std::mem::take(&mut self.has_quorum) {
-            self.sync.on_broken(self.plan, delay);
+            self.extend_contact(delay);
         }
         self.leave(delay);
         if let Some(streams) = self.streams.take() {
@@ -361,7 +442,7 @@ impl ViewSync<'_> {
     fn on_resumed(&mut self) {
         self.sync.registry.change_all(|gate, now| gate.await_view(now));
         if self.streams.take().is_some() {
-            self.sync.on_broken(self.plan, Duration::ZERO);
+            self.extend_contact(Duration::ZERO);
         }
         self.sync.pool.drop_connection(self.plan.node);
         (self.opening, self.fetching, self.has_quorum) = (None, None, false);
