@@ -1,7 +1,6 @@
 //! Admits or rejects the calls of a circuit, and counts their outcomes for the cluster.
 //!
-//! docs/internals/protocol.md has the problem, an example and the terms of each mechanism, and
-//! docs/internals/protocol.md the exact rules.
+//! docs/internals/protocol.md has the purpose and the exact rules of each mechanism.
 //!
 //! This module has no I/O, task, lock, clock or source of randomness: each method gets the time,
 //! and each constructor a seed. The owner of a gate, the client or a simulator, does the rest.

@@ -96,7 +96,6 @@ impl OwnedRuntime {
         Client { client, runtime }
     }
 
-    /// Runs `work` and waits for its result.
     fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
         let runtime = self.0.as_ref().expect("only `drop` takes the runtime");
         runtime.block_on(work)

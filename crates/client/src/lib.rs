@@ -85,7 +85,6 @@ pub use brama_core::command::reply::{Admission, BatchReply, ItemReply, Kept};
 pub use brama_core::command::{Caller, ClientName, IfExists, PermitId};
 /// The name under which 0.14.0 had the kinds that were added after the first release.
 pub use brama_core::event::EventKind as EventSubkind;
-/// What decides about the calls through a circuit. [`Mode`] is the mode of a client.
 pub use brama_core::event::incident::{
     Ending as IncidentEnding, Goodput, Incident, LimitEffect, SuspendedFleet, Trigger,
 };
@@ -103,6 +102,7 @@ pub use brama_core::report::{
 };
 pub use brama_core::selector::{Pattern, Selector};
 pub use brama_core::status::condition::Condition;
+/// What decides about the calls through a circuit. [`Mode`] is the mode of a client.
 pub use brama_core::status::mode::{Mode as CircuitMode, ModeStatus, ReplacedMode, UnderlyingState};
 pub use brama_core::status::shedding::{RunningLimit, Shedding, SheddingCause};
 pub use brama_core::{CircuitName, ClusterTime, Metadata, Name, Summary};

@@ -93,11 +93,8 @@ use crate::transport::in_memory::InMemory;
 use crate::types::error::not_registered;
 use crate::{Circuit, CircuitMode, Client, ClientBuilder, Error};
 
-/// The longest time of [`FakeCluster::settle`].
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The reason of manual commands.
 const SET_BY_TEST: &str = "set by a test";
-/// The most probes of [`FakeCluster::simulate_recovery`].
 const MAX_PROBES: u32 = 1_000_000;
 
 /// A cluster of one node in this process.

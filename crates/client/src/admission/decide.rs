@@ -1,9 +1,5 @@
-//! Decides whether a call is admitted, and limits how long it waits for that.
-//!
-//! Most calls are decided from memory, by [`Gate::try_decide`]. The others use [`Gate::poll`],
-//! which does no I/O: it tells the caller to wait or to send a request.
-//!
-//! See "Decide" in docs/internals/protocol.md.
+//! Decides whether a call is admitted, and limits how long it waits for that. See "Decide" in
+//! docs/internals/protocol.md.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -207,7 +203,6 @@ impl Gate {
         }
     }
 
-    /// Decides about a call that cannot wait.
     #[cfg(feature = "macros")]
     pub(crate) fn decide_at_once(&mut self, inside: Inside, now: Instant) -> Verdict {
         match self.decide(inside, now, now) {
@@ -288,7 +283,6 @@ impl Gate {
         self.after_wait(verdict, wait, now)
     }
 
-    /// Gives a permit back that no call has taken.
     pub(crate) fn return_spare_permit(&mut self, now: Instant) {
         if let Some((permit, generation)) = self.probes.take_spare(None) {
             self.return_permit(permit, generation, now);

@@ -1,8 +1,5 @@
-//! Defines [`Gate`], which holds everything that one client knows about one circuit.
-//!
-//! This module has its fields and simple queries. The neighbouring modules add the methods that
-//! apply the cluster's views, decide about calls and record their outcomes. See "Gates and views"
-//! in docs/internals/protocol.md.
+//! Defines [`Gate`], which holds everything that one client knows about one circuit. The other
+//! modules add its methods. See "Gates and views" in docs/internals/protocol.md.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

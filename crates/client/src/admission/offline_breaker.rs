@@ -420,7 +420,6 @@ impl OfflineBreaker {
         }
     }
 
-    /// Whether the underlying state is closed.
     pub(super) fn is_closed(&self) -> bool {
         self.underlying == StateName::Closed
     }

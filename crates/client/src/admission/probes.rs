@@ -79,7 +79,6 @@ impl Probes {
         self.requests < max && self.paused_until.is_none_or(|until| until <= now)
     }
 
-    /// Sets the time at which the circuit goes offline.
     pub(super) fn on_no_answer(&mut self, why: NoAnswer, unreachable_after: Duration, now: Instant) {
         let offline_at = self.asked_at.and_then(|at| at.checked_add(unreachable_after));
         // One cancelled call says nothing about the cluster. But a short timeout can cancel every

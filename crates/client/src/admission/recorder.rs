@@ -1,13 +1,4 @@
-//! Takes the outcome of each finished call, and passes it to the parts that need it.
-//!
-//! | module | job |
-//! | --- | --- |
-//! | [`report_buffer`] | keeps outcomes until the next report takes them |
-//! | [`consecutive_failures`] | asks for an urgent report or begins a hold after failures |
-//! | [`offline_recorder`] | feeds the offline breaker while the client decides alone |
-//! | [`sampler`] | chooses the calls that a large fleet reports at once |
-//! | [`rate_alarm`] | reports early when this client's failure rate reaches the threshold |
-//! | [`rate_sample`] | keeps early reports from distorting the cluster's rates |
+//! Takes the outcome of each finished call, and passes it to the submodules that need it.
 
 pub(super) mod consecutive_failures;
 mod offline_recorder;

@@ -56,7 +56,6 @@ enum Slot {
     Returned(u32),
 }
 
-/// Which permit an admitted call holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeldPermit {
     /// The circuit was closed, or the client [allows all calls](super::OnUnreachable::Allow).
@@ -387,7 +386,6 @@ impl Gate {
         outcome
     }
 
-    /// Does nothing unless the call is a probe.
     fn end_probe(&mut self, call: Ticket, end: ProbeEnd, now: Instant) {
         if call.is_probe() {
             // Siblings may wait for this probe.

@@ -177,7 +177,6 @@ impl Ramp {
 }
 
 impl Rules {
-    /// A `slow_ms` of 0 means that no call is slow.
     fn of(view: &v1::CircuitView) -> Self {
         Self {
             hold_after: view.hold_after,
@@ -280,7 +279,6 @@ impl CachedView {
         status.is_none_or(|status| status.circuit.underlying_state() != StateName::Open)
     }
 
-    /// The rejection of a call by a circuit in this state.
     pub(super) fn rejection(&self, state: StateName, now: Instant) -> Rejection {
         const SOON: Duration = Duration::from_millis(1);
         Rejection {

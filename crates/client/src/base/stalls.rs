@@ -18,7 +18,6 @@ use crate::base::lost_time::{MIN_PAUSE, Stalled, TICK};
 
 /// A tick that is this late shows a stall.
 const MIN_STALL: Duration = Duration::from_millis(250);
-/// The stalls that are remembered.
 const MAX_STALLS: usize = 128;
 
 static PROCESS: StallLog = StallLog::new(TICK);

@@ -82,7 +82,6 @@ impl HttpStatus {
     }
 }
 
-/// The end of a call with this response.
 pub(crate) fn ending_of_response(status: StatusCode, headers: &HeaderMap, codes: &[String]) -> Ending {
     match HttpStatus::failure_of(status, headers, codes) {
         Some(_) if headers.contains_key(REJECTED) => Ending::Ignored,

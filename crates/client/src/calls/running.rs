@@ -85,7 +85,6 @@ impl Drop for Scope<'_> {
     }
 }
 
-/// A permit.
 pub(crate) trait Admitted {
     /// `None`: the call has ended.
     fn call(&mut self) -> Option<(&CachedCircuit, &mut CallKey)>;
@@ -118,7 +117,6 @@ impl<P: Admitted> Running<P> {
         }
     }
 
-    /// Runs code of the call.
     #[inline]
     pub(crate) fn enter<T>(&mut self, work: impl FnOnce() -> T) -> T {
         let outer = self.permit.call().filter(|_| self.shares != Inside::Nothing);
@@ -126,7 +124,6 @@ impl<P: Admitted> Running<P> {
         work()
     }
 
-    /// `poll` polls the future of the call.
     #[inline]
     pub(crate) fn poll<T>(&mut self, poll: impl FnOnce() -> Poll<T>) -> Poll<T> {
         self.end_pending();

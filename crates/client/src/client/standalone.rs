@@ -10,7 +10,6 @@ use crate::session::requester::registration::PendingRegistration;
 use crate::types::error::{Error, not_registered};
 use crate::types::requests::{Register, Registered};
 
-/// Whether a policy sets an option.
 type IsSet = fn(&Policy) -> bool;
 
 /// The options that need a fleet.

@@ -7,7 +7,6 @@ use crate::outcome::failure::Reasons;
 use crate::transport::tls::{CredentialSources, TokenSource};
 use crate::types::error::Error;
 
-/// Finds a variable by its name.
 #[derive(Clone, Copy)]
 pub(crate) struct Variables<'a>(pub(crate) &'a dyn Fn(&str) -> Option<OsString>);
 

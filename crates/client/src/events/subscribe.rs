@@ -38,7 +38,6 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(15);
 /// A node without a quorum for this long may be in the smaller part of a partition: another node
 /// may have newer events.
 const NO_QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest time to open a stream on one node.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The start of a subscription.
@@ -72,7 +71,6 @@ pub struct Subscription {
     predicate: Option<Predicate>,
 }
 
-/// A filter that runs in this process.
 #[derive(Clone)]
 struct Predicate(Arc<dyn Fn(&Event) -> bool + Send + Sync>);
 
@@ -292,7 +290,6 @@ struct EventReader {
     token: Option<BearerToken>,
 }
 
-/// What a message means for the caller.
 enum Step {
     Item(ClientEvent),
     /// The caller did not select this event or progress.

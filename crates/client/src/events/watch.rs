@@ -24,7 +24,6 @@ use crate::transport::retry;
 use crate::types::cursor::Cursor;
 use crate::types::error::Error;
 
-/// The pause before another attempt to read a snapshot.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
 
 /// An item of a watch.

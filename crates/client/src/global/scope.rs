@@ -54,7 +54,6 @@ pub fn with_client_blocking<T>(client: impl Into<Installed>, work: impl FnOnce()
     CLIENT.sync_scope(Arc::new(client.into()), work)
 }
 
-/// Remembers the client of the current runtime.
 pub(crate) fn install(installed: &Arc<Installed>) {
     let Ok(runtime) = Handle::try_current() else {
         return;

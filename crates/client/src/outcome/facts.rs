@@ -19,7 +19,6 @@ use brama_core::types::text::cut;
 use crate::outcome::reason::{USUAL_TEXT, catch};
 use crate::outcome::search::causes;
 
-/// The bytes of a text that are read.
 const MAX_TEXT: usize = 8192;
 const MAX_TYPE_BYTES: usize = 128;
 /// How the names of types begin that say nothing about an error.

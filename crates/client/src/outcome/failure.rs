@@ -94,7 +94,6 @@ impl Failure {
         self
     }
 
-    /// The failure of a call with this result.
     pub(crate) fn of<T, E>(self, result: &Result<T, E>) -> Self {
         Self {
             error_type: result.is_err().then(std::any::type_name::<E>),

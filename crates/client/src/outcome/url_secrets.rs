@@ -11,14 +11,11 @@ use brama_core::types::text::cut;
 const MAX_TEXT_BYTES: usize = 64 * 1024;
 /// What can follow a URL in a sentence.
 const PUNCTUATION: &str = ")]}>.,;:!?#'\"`\\";
-/// The most decodings of one word.
 const MAX_DECODINGS: u8 = 4;
-/// The characters that are decoded.
 const DELIMITERS: &[u8] = b"#%/:;=?@";
 /// What follows the credentials in the address of a MySQL server.
 const NETWORKS: [&str; 4] = ["@tcp(", "@tcp4(", "@tcp6(", "@unix("];
 
-/// The text without the secrets of its URLs.
 pub(crate) fn removed(text: &str) -> String {
     let beginning = cut(text, MAX_TEXT_BYTES);
     let is_complete = beginning.len() == text.len();

@@ -14,7 +14,6 @@ use crate::types::error::Error;
 /// item is an estimate.
 const MAX_BATCH_BYTES: usize = 512 * 1024;
 
-/// The items of one request, and the callers that wait for it.
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) items: Vec<Item>,

@@ -23,7 +23,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 type Messages = BoxStream<'static, Result<v1::SyncResponse, Status>>;
 
-/// The tags of views.
 pub(super) type Tags = HashMap<CircuitName, String>;
 
 pub(super) struct ViewRequest {

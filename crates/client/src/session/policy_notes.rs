@@ -10,7 +10,6 @@ use brama_proto::v1;
 use crate::session::cache::CachedCircuit;
 use crate::session::policy_differences;
 
-/// Whether the log needs a note of this kind.
 fn is_new(circuit: &CachedCircuit, kind: &str) -> bool {
     circuit.change(|gate, _| gate.registration.take_note(kind))
 }

@@ -38,7 +38,6 @@ use crate::types::error::Error;
 /// Messages in the queue. Its length is limited, so that a client does not grow while the cluster
 /// is unreachable: further callers wait for space until their timeout.
 const QUEUE_CAPACITY: usize = 10_000;
-/// The longest pause between two attempts to send a batch.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// Numbers of outcomes (successes, failures, ignored and slow calls, and rejections) by what
@@ -149,7 +148,6 @@ impl ReportQueue {
         stats(&self.client, &self.registry)
     }
 
-    /// See [`give_up`].
     pub(crate) fn give_up(&self, last_error: Option<Arc<str>>) -> u64 {
         give_up(&self.client, &self.registry, last_error)
     }

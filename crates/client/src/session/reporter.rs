@@ -84,7 +84,6 @@ pub struct Reporter {
     pub(super) client: Option<v1::ClientInfo>,
 }
 
-/// A batch that is not acknowledged yet.
 #[derive(Debug)]
 struct Pending {
     items: Vec<v1::ReportItem>,
@@ -96,7 +95,6 @@ struct Pending {
     circuits: Vec<v1::WantedCircuit>,
 }
 
-/// The answer to a batch.
 #[derive(Debug, Default)]
 pub(crate) struct Acknowledgement {
     revision: u64,
@@ -314,7 +312,6 @@ impl Reporter {
     }
 }
 
-/// Whether the same batch can succeed later.
 fn is_temporary(error: &Error) -> bool {
     match error {
         Error::LimitReached { limit, .. } => *limit == ErrorReason::TooManySessions.as_str_name(),

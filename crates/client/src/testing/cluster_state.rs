@@ -26,7 +26,6 @@ const MAX_NEW_EVENTS: usize = 100_000;
 #[derive(Debug)]
 pub(super) struct ClusterState {
     state: Mutex<State>,
-    /// The newest revision.
     revision: watch::Sender<u64>,
     /// Whether clients get responses.
     reachable: watch::Sender<bool>,
@@ -135,7 +134,6 @@ impl ClusterState {
         }
     }
 
-    /// Up to 256 events after a revision.
     pub(super) fn events_after(&self, revision: u64) -> Vec<KeptEvent> {
         self.read(|machine| machine.events_after(revision, 256).unwrap_or_default())
     }

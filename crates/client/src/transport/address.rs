@@ -8,7 +8,6 @@ use http::Uri;
 use super::tls::Credentials;
 use crate::types::error::Error;
 
-/// The most addresses of one name.
 const MAX_ADDRESSES: usize = 32;
 
 /// Checks an endpoint: `host:port` or `http://host:port`, or `https://` if connections are

@@ -20,7 +20,6 @@ use crate::types::error::Error;
 /// The type of the circuit that is attached to `ALREADY_REGISTERED`.
 const CIRCUIT_TYPE_URL: &str = "type.googleapis.com/brama.v1.Circuit";
 
-/// Why one attempt to send a request failed.
 #[derive(Debug)]
 pub(crate) enum AttemptError {
     /// The request was not applied. Any request can be retried.

@@ -17,7 +17,6 @@ pub(crate) fn client(channel: Channel) -> FleetClient<Channel> {
     FleetClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES)
 }
 
-/// One attempt to report.
 pub(crate) async fn report(
     channel: Channel,
     request: Request<v1::SyncRequest>,

@@ -24,7 +24,6 @@ const NODE_TIMEOUT: Duration = Duration::from_millis(300);
 /// view that the client makes from the response to `Register` has none either.
 pub(crate) const NO_HOLDS_HEADER: &str = "brama-no-holds";
 
-/// Why an endpoint cannot be used.
 #[derive(Clone, Debug)]
 pub(super) struct ConnectError {
     pub(super) message: Arc<str>,

@@ -20,7 +20,6 @@ const OTHER_SERVER_PAUSE: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct Nodes {
     list: RwLock<Vec<Arc<Node>>>,
-    /// Whether all nodes are down.
     are_down: watch::Sender<bool>,
     pub(super) last_error: Mutex<Option<Arc<str>>>,
 }
@@ -72,7 +71,6 @@ impl Nodes {
         *self.are_down.borrow()
     }
 
-    /// Waits until all nodes are down.
     pub(super) async fn down(&self) {
         // The sender lives as long as `self`.
         let _ = self.are_down.subscribe().wait_for(|are_down| *are_down).await;

@@ -25,11 +25,9 @@ pub(crate) struct Pool {
     /// The addresses of each name are rotated by this number, so that clients spread over them.
     pub(crate) rotation: usize,
     preferred: AtomicUsize,
-    /// See [`Pool::move_to`].
     moved: Notify,
     /// What the last new connection has found.
     pub(crate) has_holds: Arc<AtomicBool>,
-    /// See [`Pool::extra_time`].
     extra_time_ms: AtomicU32,
     /// After the loss of a node, reports that can wait do so until this time.
     pub(crate) reconnect_at: Mutex<Option<tokio::time::Instant>>,
@@ -79,7 +77,6 @@ impl Pool {
         self.nodes.are_down()
     }
 
-    /// Waits until [`Pool::is_down`].
     pub(crate) async fn down(&self) {
         self.nodes.down().await;
     }
@@ -127,7 +124,6 @@ impl Pool {
         }
     }
 
-    /// The number of nodes.
     pub(crate) fn len(&self) -> usize {
         self.nodes.len()
     }
@@ -266,7 +262,6 @@ impl Pool {
         error
     }
 
-    /// The node's address, for messages.
     pub(crate) fn address(&self, node: usize) -> String {
         self.nodes.get(node).uri.to_string()
     }

@@ -37,7 +37,6 @@ const DEADLINE_MARGIN: Duration = Duration::from_millis(50);
 /// The error of a request after all attempts.
 #[derive(Debug)]
 pub(crate) struct RequestError {
-    /// The error that the caller gets.
     pub(crate) error: Error,
     /// Whether any attempt may have been applied, also if the last one was not.
     pub(crate) may_be_applied: bool,
@@ -187,7 +186,6 @@ pub(crate) fn not_connected(message: &str) -> AttemptError {
     AttemptError::NotApplied(Unavailable::NotConnected(message.to_owned()))
 }
 
-/// Why the last attempt failed.
 enum LastError {
     NotApplied(Unavailable),
     Unknown(String),

@@ -93,7 +93,6 @@ impl TokenSource {
 }
 
 impl Credentials {
-    /// Whether connections are encrypted.
     pub(crate) fn encrypts(&self) -> bool {
         #[cfg(feature = "tls")]
         return self.tls.is_some();

@@ -47,7 +47,6 @@ impl Sampler {
 }
 
 impl Gate {
-    /// Decides at random whether an outcome of this kind is sampled.
     pub(super) fn samples(&mut self, kind: Kind) -> bool {
         let factor = match kind {
             Kind::Success => 1.0,

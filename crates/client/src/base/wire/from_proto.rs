@@ -18,7 +18,6 @@ use prost_types::Timestamp;
 
 use crate::types::error::Error;
 
-/// The circuit that a response must have.
 pub(crate) fn required(circuit: Option<v1::Circuit>) -> Result<CircuitStatus, Error> {
     self::circuit(circuit.ok_or_else(|| Error::protocol("circuit is missing"))?)
 }

@@ -176,7 +176,6 @@ impl CachedCircuit {
         read(&self.state.lock().gate)
     }
 
-    /// Calls the gate with the current time.
     pub(crate) fn change<T>(&self, change: impl FnOnce(&mut Gate, Instant) -> T) -> T {
         self.locked(true, |state, now| change(&mut state.gate, now))
     }
@@ -322,7 +321,6 @@ impl CachedCircuit {
         });
     }
 
-    /// As [`Gate::stop_timing`].
     pub(crate) fn stop_timing(&self, key: &mut CallKey) {
         self.change_call(key, |gate, call, stalled, now| {
             gate.stop_timing(call, stalled, now)
@@ -364,7 +362,6 @@ impl CachedCircuit {
         });
     }
 
-    /// As [`Gate::take_items`].
     pub(crate) fn take_items(&self, kind: ReportKind, take: impl FnMut(ReportItem) -> bool) -> bool {
         self.locked(true, |state, now| {
             state.is_queued = !state.gate.take_items(kind, take, now);
@@ -372,7 +369,6 @@ impl CachedCircuit {
         })
     }
 
-    /// Applies a view of a node.
     pub(crate) fn update(&self, view: View, source: Source) {
         self.change(|gate, now| self.apply_view(gate, view, source, now));
     }

@@ -65,7 +65,6 @@ pub(crate) struct ClientState {
     pub(super) decides_alone: AtomicBool,
     /// Circuits with outcomes that are reported at once.
     urgent: Mutex<Vec<Arc<CachedCircuit>>>,
-    /// Notified when a circuit is added to `urgent`.
     pub(crate) urgent_added: Notify,
     /// Notified when a registration of the program got no answer.
     pub(crate) registration_unanswered: Notify,
@@ -94,7 +93,6 @@ struct ClusterInfo {
     defaults: Option<Arc<EffectivePolicy>>,
 }
 
-/// Counts outcomes by what happened to them.
 #[derive(Debug, Default)]
 pub(crate) struct ReportCounters {
     /// All outcomes, including those below.
@@ -106,7 +104,6 @@ pub(crate) struct ReportCounters {
     pub(crate) not_found: AtomicU64,
     /// `counted` when the client last gave up. Those of them that still wait count as dropped.
     pub(crate) given_up_at: AtomicU64,
-    /// Acknowledged batches.
     pub(crate) batches: AtomicU64,
 }
 
@@ -150,7 +147,6 @@ impl ClientState {
         *self.cluster.lock() = ClusterInfo { id, defaults: None };
     }
 
-    /// The default policy of the cluster. `None` if it is not known yet.
     pub(super) fn defaults(&self) -> Option<Arc<EffectivePolicy>> {
         self.cluster.lock().defaults.clone()
     }

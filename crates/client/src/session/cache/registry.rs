@@ -36,7 +36,6 @@ const EVICTED: usize = 1 << (usize::BITS - 1);
 
 type Map = HashMap<CircuitName, Arc<CachedCircuit>, FxBuildHasher>;
 
-/// All circuits in use.
 #[derive(Debug)]
 pub(crate) struct Registry {
     /// Can lack the newest circuits.
@@ -44,7 +43,6 @@ pub(crate) struct Registry {
     current: Mutex<Current>,
     /// How many circuits were ever added.
     additions: AtomicU64,
-    /// Notified when a circuit was added.
     pub(crate) added: Notify,
     pub(crate) declared: Declared,
     client: Arc<ClientState>,
@@ -265,7 +263,6 @@ impl Registry {
         })
     }
 
-    /// Limits the share of sampled calls of all circuits.
     pub(crate) fn set_max_share(&self, share: f64) {
         if self.client.pace.max_share.lock().replace(share) != Some(share) {
             self.change_all(|gate, _| gate.set_max_share(share));
@@ -299,7 +296,6 @@ impl Registry {
         }
     }
 
-    /// How many circuits were ever added.
     pub(crate) fn additions(&self) -> u64 {
         self.additions.load(Ordering::Relaxed)
     }

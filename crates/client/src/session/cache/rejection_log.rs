@@ -21,7 +21,6 @@ const MAX_LINES: u32 = 20;
 /// An older failure does not explain a rejection.
 const MAX_FAILURE_AGE: Duration = Duration::from_secs(60);
 
-/// The log of a client.
 #[derive(Debug, Default)]
 pub(crate) struct RejectionLog {
     lines: Mutex<Lines>,

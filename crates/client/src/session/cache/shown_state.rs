@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use brama_core::CircuitName;
 use brama_core::circuit::StateName;
 
-/// The metric of a circuit.
 #[derive(Debug)]
 pub(crate) struct ShownState {
     #[cfg_attr(

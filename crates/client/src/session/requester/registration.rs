@@ -52,14 +52,12 @@ impl<'a> PendingRegistration<'a> {
         }
     }
 
-    /// As [`Registration::confirm`].
     pub(crate) fn confirm(mut self) -> bool {
         self.before = None;
         self.circuit
             .change(|gate, _| gate.registration.confirm(&self.register))
     }
 
-    /// As [`Registration::refuse`].
     pub(crate) fn refuse(mut self) {
         if let Some(before) = self.before.take() {
             self.change(|registration| registration.refuse(&self.register, before));
