@@ -23,8 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Response;
 
 use crate::base::caller;
-use crate::base::wire::from_proto;
-use crate::base::wire::selection;
+use crate::base::wire::{from_proto, selection};
 use crate::client::builder::{ClientBuilder, clamp};
 use crate::client::circuit::Circuit;
 use crate::events::subscribe::{Events, Subscription};

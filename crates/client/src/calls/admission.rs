@@ -13,8 +13,7 @@ use brama_core::command::reply::Admission;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-use crate::base::clock;
-use crate::base::random;
+use crate::base::{clock, random};
 use crate::calls::permit::{OwnedPermit, Permit};
 use crate::calls::running::inside;
 use crate::calls::waiting::ask_cluster;

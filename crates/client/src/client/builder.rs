@@ -8,8 +8,7 @@ use brama_core::CircuitName;
 
 use crate::admission::{OnUnreachable, Settings};
 use crate::base;
-use crate::base::caller;
-use crate::base::random;
+use crate::base::{caller, random};
 use crate::client::Client;
 use crate::client::variables::Variables;
 use crate::outcome::ending::CallOutcome;

@@ -8,9 +8,7 @@ use brama_core::selector::Selector;
 use brama_proto::v1;
 
 use crate::base::random;
-use crate::base::wire::from_proto;
-use crate::base::wire::selection;
-use crate::base::wire::to_proto;
+use crate::base::wire::{from_proto, selection, to_proto};
 use crate::client::Client;
 use crate::types::error::Error;
 

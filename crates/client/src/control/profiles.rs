@@ -4,8 +4,7 @@ use brama_core::Name;
 use brama_core::layers::profile::{Profile, ProfileStatus};
 use brama_proto::v1;
 
-use crate::base::wire::from_proto;
-use crate::base::wire::selection;
+use crate::base::wire::{from_proto, selection};
 use crate::client::Client;
 use crate::session::policy_notes;
 use crate::types::error::Error;

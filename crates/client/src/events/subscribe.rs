@@ -24,8 +24,7 @@ use futures::stream::{BoxStream, Stream, StreamExt};
 use tokio::time::Instant;
 use tonic::Streaming;
 
-use crate::base::wire::from_proto;
-use crate::base::wire::selection;
+use crate::base::wire::{from_proto, selection};
 use crate::transport::attempt_error::{AttemptError, Unavailable};
 use crate::transport::pool::Pool;
 use crate::transport::retry::{not_connected, pauses};

@@ -16,8 +16,7 @@ use futures::stream::{BoxStream, Stream, StreamExt};
 use tokio::time::Instant;
 use tonic::Response;
 
-use crate::base::wire::from_proto;
-use crate::base::wire::selection;
+use crate::base::wire::{from_proto, selection};
 use crate::events::subscribe::{ClientEvent, Events, From, Subscription};
 use crate::transport::pool::Pool;
 use crate::transport::retry;

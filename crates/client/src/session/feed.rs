@@ -9,8 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::{node_search, watcher};
 use crate::session::cache::client_state::ClientState;
 use crate::session::cache::registry::Registry;
-use crate::session::requester::permits;
-use crate::session::requester::registration;
+use crate::session::requester::{permits, registration};
 use crate::transport::pool::Pool;
 
 /// The task, before it runs.

@@ -33,10 +33,9 @@ use super::shown_state::ShownState;
 use crate::admission::{
     Effects, Gate, ReportKind, Sampler, Source, Stalled, Ticket, Verdict, View, status_views,
 };
-use crate::base::clock;
 use crate::base::lost_time::MIN_LOST;
-use crate::base::random;
 use crate::base::stalls::Tick;
+use crate::base::{clock, random};
 use crate::outcome::ending::{CallOutcome, Ending};
 use crate::outcome::failure::Failure;
 use crate::session::hooks::Telemetry;
