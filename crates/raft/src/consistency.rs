@@ -5,10 +5,8 @@
 //! which it had acknowledged. [`quarantine`] takes such a node out of service for good.
 //!
 //! **The rolling hash** covers everything that was applied: entries, replies, events, and each
-//! circuit that an entry changed. It is always available, so each comparison includes it. But it
-//! does not cover data that no entry touches. If a bit of an unused circuit flips, in memory or
-//! before the checksum of a snapshot is computed, the rolling hashes stay equal until a report
-//! changes that circuit.
+//! circuit that an entry changed. Each comparison includes it, but it misses a bit that flips in an
+//! unused circuit, in memory or before the checksum of a snapshot is computed.
 //!
 //! **The content hash** covers the whole state, and takes time in proportion to its size. So it is
 //! computed rarely, on a separate thread, from a frozen copy (`storage/state_store/state_hash.rs`).

@@ -1,14 +1,10 @@
 //! Notices when an adaptive circuit admits more or fewer calls than its clients were told.
 //!
-//! The node usually learns from an event that clients need a new view. But the cluster adjusts an
-//! overloaded circuit often, and most adjustments have no event. For example, it lowers the limit
-//! from 4 running calls in each client to 3. So the node keeps an [`Admitted`] with what it has
-//! sent. After each decision, it reads another `Admitted` from the replicated state, and sends
-//! views if the two differ.
+//! Most adjustments of an overloaded circuit have no event. So the node keeps an [`Admitted`] with
+//! what it has sent, and compares it with the replicated state after each decision.
 //!
-//! A stop lets only *probe traffic* pass, which looks for the recovery. An *exempt* client
-//! ignores the stop. The cluster exempts a few healthy clients that call rarely, because their
-//! successes can show that the stop is wrong.
+//! A stop lets only *probe traffic* pass. A few healthy clients that call rarely are *exempt*,
+//! because their successes can show that the stop is wrong.
 
 use std::sync::Arc;
 
@@ -74,12 +70,8 @@ impl Admitted {
         }
     }
 
-    /// Whether the change from `earlier` to `self` only makes thin probe traffic a little thinner.
-    /// Both must be stops, and the share must not rise, or fall by more than half. An example is a
-    /// change from 0.01 to 0.007.
-    ///
-    /// The node need not send such a change at once: a client that learns of it late makes hardly
-    /// any extra call.
+    /// Whether the change from `earlier` only makes thin probe traffic a little thinner, such as
+    /// from 0.01 to 0.007. A client that learns of that late makes hardly any extra call.
     pub(crate) fn only_reduces_probe_traffic(&self, earlier: &Self) -> bool {
         let share = |admitted: &Self| admitted.limit.map_or(admitted.share, |limit| limit.share);
         self.is_stopped

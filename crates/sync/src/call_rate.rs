@@ -1,15 +1,9 @@
-//! Estimates how many calls a second a circuit gets, from the few calls that its clients
-//! [sample](crate::sampling).
+//! Estimates the calls per second of a circuit from its [samples](crate::sampling).
 //!
-//! The node derives the [share](crate::shares) from this estimate. Suppose that a circuit has 1,000
-//! calls a second and a share of 0.02. Then only 20 samples arrive in a second, each standing for
-//! 50 calls. An average over 1.5 s follows a change of the traffic quickly, but chance alone moves
-//! it by about 13 %. Each new share costs a message to every client, so the share must not follow
-//! that noise.
-//!
-//! So a long average, over up to 30 s, stands beside the short one. While the two agree, the long
-//! one covers more and more time. When they differ by more than chance explains, the traffic has
-//! really changed, and the long average begins again from the short one.
+//! An average over 1.5 s follows the traffic quickly, but at 20 samples per second, chance alone
+//! moves it by about 13 %. Each new [share](crate::shares) costs a message to every client, so it
+//! must not follow that noise. A second average therefore covers more and more time, and restarts
+//! from the short one when they differ by more than chance explains.
 
 use std::time::Duration;
 

@@ -1,19 +1,11 @@
 //! Chooses how often clients report to a circuit that computes its rates from its last N calls.
 //!
-//! These N calls are a *window of calls*. The window is exact only if the cluster gets the calls of
-//! all clients in about their true order. For that, each client would have to report after each
-//! tenth of the window. With a window of 100, that is a report after every 10 calls. A client with
-//! 500 calls a second would send 50 reports a second.
+//! Such a *window of calls* is exact only if the calls of all clients arrive in about their true
+//! order, which needs a report after each tenth of the window. With a window of 100, a client with
+//! 500 calls per second would send 50 reports per second.
 //!
-//! The order matters only while calls fail. So clients report once a second, until the circuit is
-//! *strained*. A circuit is strained in two cases:
-//!
-//! - Its rate of failed or slow calls has reached half of the threshold at which it opens.
-//! - Its run of failures has reached a tenth of the window, and at least 5.
-//!
-//! For example, a circuit opens at 50 % failures in 100 calls. It is strained at 25 failures in the
-//! window (half of 50), or at 10 in a row (a tenth of 100). The node then asks the clients for the
-//! frequent reports.
+//! The order matters only while calls fail. So clients report once per second, until the circuit is
+//! [*strained*](is_strained).
 
 use brama_core::policy::{Window, relevance};
 use brama_core::{CircuitName, Machine};

@@ -1,23 +1,14 @@
-//! Counts the clients of this node.
+//! Counts the clients of this node, for the [pace](crate::pace).
 //!
-//! The more clients a node has, the less often each of them may send a report or get a heartbeat.
-//! So the [pace](crate::pace) needs their number.
+//! A client is the Brama library in one process. Streams and reports belong to the same client if
+//! they state the same `instance`, the name that it gives itself.
 //!
-//! A client is the Brama library in one process. It gets its views in one of two ways:
+//! - A *watching* client has a [stream](crate::stream), or several while it replaces one.
+//! - A *syncing* client has none, and gets its views in the responses to its `Sync` requests.
 //!
-//! - A *watching* client has a [stream](crate::stream). It can have several, for example while it
-//!   replaces one.
-//! - A *syncing* client has no stream to this node. It gets views in the responses to its reports,
-//!   which are `Sync` requests. The node counts it until it has been silent for a while.
-//!
-//! So connections are not clients: three streams of one process and the reports of a second one are
-//! two clients. Streams and reports belong together if they state the same `instance`, the name
-//! that a client gives itself.
-//!
-//! This module also notices a client that has *moved* here from another node. The reports of a
-//! session are numbered from 1. So it has moved if the first report that this node gets has a
-//! higher number. For a few seconds, such a client sends a *backlog* of old calls, which say little
-//! about the present.
+//! A client has *moved* here from another node if its first report here is not the first of its
+//! session. For a few seconds it sends a *backlog* of old calls, which say little about the
+//! present.
 
 use std::collections::HashMap;
 use std::time::Duration;

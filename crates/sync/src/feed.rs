@@ -1,13 +1,8 @@
 //! Decides which clients of one circuit need a new view after an event, and how soon.
 //!
-//! A *feed* is one circuit with the streams that watch it on this node. [`crate::feeds`] has the
-//! feeds of all circuits.
-//!
-//! A feed sends nothing. It *marks* a stream, which notes that the stream's view may have changed.
-//! [`Deliver`] says whether the stream *wakes* and sends the view now, or sends it with its next
-//! heartbeat. That choice matters with many streams. With 2,000 of them, an opening wakes all
-//! 2,000. The suspension of one failing client wakes only that client's stream. A reported success
-//! usually wakes none.
+//! A *feed* is one circuit with the streams that watch it on this node. It sends nothing, but
+//! *marks* the streams whose views may have changed. [`Deliver`] says whether a stream then
+//! *wakes*, or waits for its next heartbeat.
 //!
 //! During a run of failures, the clients of a [small fleet](SMALL_FLEET) must report their next
 //! success at once, because it ends the run. So they get a view when a run begins or ends. The
@@ -43,8 +38,7 @@ pub(crate) struct Feed {
     /// The revision of the last event that has changed the view of all clients. Events for reported
     /// outcomes do not count here, nor do suspensions from feature level 8 on.
     pub(crate) changed_at: u64,
-    /// The last event that has suspended clients (`reporter_suspect`). Only a cluster below feature
-    /// level 8 needs it. From level 8 on, the replicated state lists the suspended clients.
+    /// See [`Context::suspicion`](crate::view::Context::suspicion).
     pub(crate) suspicion: Option<Arc<Event>>,
     /// The last view that was built, which other streams can reuse. `None`: there is none, or it
     /// may be outdated.
@@ -109,13 +103,9 @@ impl Feed {
     /// Marks the streams because an adaptive circuit [admits](crate::admitted) more or fewer calls.
     /// `told` is what the streams were last told, and `admitted` is what applies now.
     ///
-    /// Usually all streams wake. There is one exception, for a circuit with many streams that has
-    /// stopped its fleet. If the change only lets slightly fewer calls pass, the streams wait for
-    /// their heartbeats. Otherwise these views would delay the views for the clients that have not
-    /// learned of the stop yet.
-    ///
-    /// The cluster exempts a few clients from a stop. A stream always wakes if its client gains or
-    /// loses that exemption.
+    /// All streams wake, unless there are many and the change only reduces probe traffic. Those
+    /// views would delay the ones for clients that have not learned of the stop yet. A stream
+    /// always wakes if its client gains or loses an exemption.
     pub(crate) fn mark_admitted(
         &mut self,
         streams: &mut HashMap<StreamId, Watcher>,

@@ -1,19 +1,11 @@
 //! Keeps track of which clients watch which circuits, and tells them of changes.
 //!
-//! A node can have 5,000 streams with 200 circuits each. When one circuit opens, its streams must
-//! learn of that within milliseconds, and a slow client must not make the node queue views. So a
-//! change takes two steps:
+//! A node can have 5,000 streams with 200 circuits each. They must learn of an opening within
+//! milliseconds, and a slow client must not make the node queue views. So [`Feeds::read_events`]
+//! only lets each [`Feed`] mark its streams, and [`Feeds::take_changes`] builds the current views
+//! when a stream can send.
 //!
-//! 1. [`Feeds::read_events`] reads the new events. It finds each circuit's [`Feed`], which marks
-//!    the circuit in its streams, and wakes them if the change is urgent.
-//! 2. When a stream can send, [`Feeds::take_changes`] builds the current views of its marked
-//!    circuits. So a slow client skips the views in between. Other streams reuse a built view for a
-//!    moment.
-//!
-//! When clients must report depends on the traffic. So [`Feeds::count_calls`] sees each report, and
-//! [`Feeds::tick`] adapts the views four times a second. `count_calls` also corrects a report
-//! before it enters the Raft log. Each report needs the lock of [`Feeds`], so nothing here visits
-//! all circuits of all streams.
+//! Each report needs the lock of [`Feeds`], so nothing here visits all circuits of all streams.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -51,8 +43,7 @@ const VIEW_PAGE_BYTES: usize = 3 * 1024;
 const VIEW_LIFETIME: Duration = Duration::from_millis(10);
 /// The most views that are kept for reuse between two calls of [`Feeds::tick`].
 const MAX_SHARED_VIEWS: usize = 1024;
-/// After a change of all policies, streams are woken in steps. One step wakes streams with about
-/// `REFRESH_PAGE` circuits together.
+/// After a change of all policies, each step wakes streams with about this many circuits together.
 const REFRESH_PAGE: usize = 2000;
 /// The shortest time for which a circuit counts as [strained](crate::call_window).
 const STRAIN_TIME: Duration = Duration::from_secs(2);
@@ -119,9 +110,7 @@ pub(crate) struct Feeds {
     observed: u64,
     /// Whether this node is in contact with a majority of the cluster.
     has_quorum: bool,
-    /// Whether new events have a failure, or change what a client must do. The node then [sends
-    /// on](crate::Group::flush_early) the reports that it has delayed, because a decision may need
-    /// them.
+    /// See [`Feeds::take_trouble`].
     has_trouble: bool,
 }
 
@@ -168,12 +157,8 @@ impl Feeds {
         }
     }
 
-    /// Adds a stream, with all its circuits marked. Returns its id, and the names of its circuits.
-    /// All streams point to one copy of each name. `sessions` are the random ids under which the
-    /// client sends its reports. `wanted` has the circuits, and which view of each the client has.
-    ///
-    /// # Errors
-    /// [`MemoryFull`]. Nothing is added then.
+    /// Adds a stream, with all its circuits marked: see [`crate::FleetLogic::open_stream`]. After
+    /// an error, nothing is added.
     pub(crate) fn add(
         &mut self,
         replica: &impl LocalState,
@@ -256,8 +241,6 @@ impl Feeds {
         self.memory.shrink(freed);
     }
 
-    /// The numbers of this node's clients and streams, from which it computes how often they may
-    /// report.
     pub(crate) fn counts(&self) -> ClientCounts {
         self.clients.counts(self.streams.len(), self.watched)
     }
@@ -302,9 +285,6 @@ impl Feeds {
                 if let Some(name) = &event.name
                     && let Some(feed) = self.circuits.get_mut(name)
                 {
-                    // `news` sums up what the events mean for this circuit's streams.
-                    // `has_fleet_rules` says which version of the rules the cluster uses for
-                    // suspensions.
                     let news = changed.entry(name.clone()).or_default();
                     feed.on_event(event, self.epoch, level.has_fleet_rules(), news);
                 }
@@ -334,7 +314,6 @@ impl Feeds {
             let Some(feed) = self.circuits.get_mut(&name) else {
                 continue;
             };
-            // Compare what the streams were told to admit with what the circuit admits now.
             let told = self.shedding.get(&name).cloned().unwrap_or(Admitted::ALL);
             let admitted = if feed.is_adaptive {
                 Admitted::read(replica, &name)
@@ -360,7 +339,6 @@ impl Feeds {
                 self.reduced.end(&name);
                 match news.changes_view {
                     true => feed.mark(&mut self.streams, Deliver::Now),
-                    // This wakes the streams, unless a stop only becomes slightly stricter.
                     false => feed.mark_admitted(&mut self.streams, &told, &admitted),
                 }
             }
@@ -384,20 +362,15 @@ impl Feeds {
         }
     }
 
-    /// Whether events since the last call have a failure, or change what a client must do.
+    /// Whether events since the last call have a failure, or change what a client must do. A
+    /// decision may then need the delayed reports: see [`crate::Group::flush_early`].
     pub(crate) fn take_trouble(&mut self) -> bool {
         std::mem::take(&mut self.has_trouble)
     }
 
-    /// Whether a batch is [*quiet*](crate::group): no decision depends on it, so the node can delay
-    /// it for longer. `instance` is the name that its client gives itself. A quiet batch needs
-    /// three things:
-    ///
-    /// - Each of its circuits has a large fleet and no run.
-    /// - It has no slow call.
-    /// - Its client has a stream, and none of its views asks for an immediate report of anything
-    ///   but samples. A client sends one batch at a time, so a delayed batch would hold such a
-    ///   report up.
+    /// Whether a batch is [*quiet*](crate::group): its circuits have large fleets, no consecutive
+    /// failures and no slow call. Its client must also have nothing to report at once but samples,
+    /// because it sends one batch at a time, and a delayed one would hold up such a report.
     pub(crate) fn is_quiet(&self, instance: &str, batch: &ReportBatch) -> bool {
         let ids = ClientId::of_report(instance, batch).map_or(&[][..], |id| self.clients.streams_of(id));
         let watched = ids.iter().filter_map(|id| self.streams.get(id));
@@ -450,12 +423,8 @@ impl Feeds {
         !self.waiting.is_empty() || !self.unrefreshed.is_empty() || self.reduced.needs_fast_tick()
     }
 
-    /// Does the work that cannot wait for the next tick:
-    ///
-    /// - It wakes the next streams after a change of all policies, or after the end of reduced
-    ///   sampling.
-    /// - It raises the share of each circuit that has been waiting for 100 ms, so that a success is
-    ///   sampled sooner. It lowers that share again when the wait is over.
+    /// Wakes the next streams after a change of all policies or the end of reduced sampling, and
+    /// raises or lowers the shares of waiting circuits.
     pub(crate) fn fast_tick(&mut self, replica: &impl LocalState) {
         self.refresh(REFRESH_PAGE);
         self.reduced.fast_tick(&mut self.circuits, &mut self.streams);
@@ -500,8 +469,6 @@ impl Feeds {
             let Some(feed) = self.circuits.get_mut(name) else {
                 continue;
             };
-            // Reuse the view that was built for another stream, or build one. `Context` has what
-            // only this node knows about the circuit.
             let view = feed.view.clone().filter(|view| can_share(view, known, now));
             let view = view.unwrap_or_else(|| {
                 let context = Context {
@@ -512,8 +479,6 @@ impl Feeds {
                     // more.
                     is_share_raised: self.waiting.get(&**name) == Some(&true) || self.reduced.is_ending(name),
                     is_strained: self.strained.contains_key(&**name),
-                    // The last event that has suspended clients. Only an older cluster needs it,
-                    // whose state does not list them.
                     suspicion: feed.suspicion.clone(),
                     changed_at: Some(feed.changed_at),
                 };
@@ -521,7 +486,6 @@ impl Feeds {
                 if view.is_strained && !context.is_strained {
                     strained.push(name.clone());
                 }
-                // Keep the view for reuse if the circuit has other streams.
                 let is_shared = feed.streams.len() > 1 && keep_view(&mut self.with_view, name);
                 (feed.view, feed.has_call_window) = (is_shared.then(|| view.clone()), view.has_call_window);
                 (feed.is_adaptive, feed.can_reduce_sampling) = (view.is_adaptive, view.can_reduce_sampling);
@@ -533,8 +497,6 @@ impl Feeds {
                 }
                 view
             });
-            // Adapt the view to this client, which may be suspended. `None`: the client has that
-            // view already.
             let message = known.take(name, &view, replica, &watcher.sessions, with_status);
             if known.has_suspension {
                 self.suspended.insert((id, index));
@@ -578,13 +540,7 @@ impl Feeds {
     /// is the cap on all shares, which the client gets in the response to this report.
     ///
     /// This method also counts the client, restores full sampling at a failure, and corrects the
-    /// items before they enter the Raft log:
-    ///
-    /// - An item of an adaptive circuit gets `calls_per_pick`, unless its client has stated that.
-    ///   It says for how many calls each sample stands.
-    /// - Two kinds of calls are removed from the samples: old calls of a client that has just lost
-    ///   its node, and failures that a client has sampled although the circuit had reduced
-    ///   sampling.
+    /// items' samples and `calls_per_pick` before they enter the Raft log.
     pub(crate) fn count_calls(
         &mut self,
         replica: &impl LocalState,
@@ -598,7 +554,6 @@ impl Feeds {
         // lasting load. `is_deciding` says that the sender is a client that obeys views.
         let is_regular = batch.is_deciding && batch.session.is_none_or(|session| session.sequence > 1);
         let regular = client.filter(|_| is_regular);
-        // `has_moved`: the client has come from another node in the last few seconds.
         let has_moved = client.is_some_and(|client| self.clients.on_report(client, is_regular, now));
         let ids = client.map_or(&[][..], |client| self.clients.streams_of(client));
         for item in &mut batch.items {
@@ -669,7 +624,6 @@ impl Feeds {
                 // `consecutive` is the field with the item's samples.
                 item.details.get_or_insert_default().consecutive = Some(Summary::default());
             }
-            // How many calls the item stands for depends on what is known of its client's share.
             let reported = Reported {
                 calls: match of_stream {
                     _ if is_outdated => 0.0,
@@ -731,13 +685,7 @@ impl Feeds {
         }
     }
 
-    /// Does the periodic work. It adapts the shares to the calls a second, and begins and ends
-    /// reduced sampling. It checks whether suspensions and strains have ended, and drops the views
-    /// that were kept for reuse.
-    ///
-    /// `keep` is how long a client without a stream still counts after its last report.
-    /// `is_stalled` says that the cluster answers slowly or not at all. Clients then report fewer
-    /// calls than they make, so no share may rise.
+    /// Does the periodic work. [`Shares::tick`] explains `keep` and `is_stalled`.
     pub(crate) fn tick(&mut self, replica: &impl LocalState, keep: Duration, is_stalled: bool, now: Instant) {
         self.shares.spread = spread::of_cluster(replica.nodes());
         self.forget_views();
@@ -779,7 +727,6 @@ impl Feeds {
         }
         self.clients.expire(keep, now);
         let rests = |name: &_| self.reduced.rests(name);
-        // `counts().syncing` is the number of this node's clients without a stream.
         for name in self
             .shares
             .tick(self.counts().syncing, keep, is_stalled, rests, now)
@@ -822,9 +769,7 @@ impl Feeds {
     }
 }
 
-/// Whether a stream can reuse a view that was built for another stream. `known` says which view the
-/// stream's client has. A view is reused if it is fresh, or if the client has it already and no
-/// client is suspended.
+/// Whether a stream whose client has `known` can reuse a view that was built for another stream.
 fn can_share(view: &View, known: &Known, now: Instant) -> bool {
     (known.has(view) && !view.has_suspended_clients) || now < view.built_at + VIEW_LIFETIME
 }

@@ -1,9 +1,7 @@
 //! Delays the reports of clients for a moment, so that many share one entry of the Raft log.
 //!
-//! Each log entry costs a write to the disks of a majority. A node that gets 300 reports a second
-//! would need up to 300 entries a second. If each report waits for up to 100 ms, about ten entries
-//! are enough. The reports that wait together are a [`Group`]. [`crate::pace`] chooses their delay.
-//! When it is over, the node *proposes* the group, which means that it hands the group to Raft.
+//! Each log entry costs a write to the disks of a majority. So reports wait in a [`Group`], for a
+//! delay that [`crate::pace`] chooses, and the node then proposes them together.
 //!
 //! An *urgent* report cannot wait, for example because its failure may open a circuit. It joins the
 //! end of the group, and the node proposes the whole group at once. So the reports keep their

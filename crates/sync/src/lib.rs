@@ -1,14 +1,12 @@
 //! Tells the clients of one node what to do with their calls, and how often to report them.
 //!
 //! A client decides about each call from memory, so it must learn of an opening within
-//! milliseconds. The cluster must learn of failures just as fast. Yet a node can have thousands of
-//! clients, and cannot take a request for each call. With 500 clients that make 100 calls a second
-//! each, that would be 50,000 requests a second. So this crate asks those clients to report only
-//! about 30 randomly chosen calls a second at once, all clients together. Each client sums up its
-//! other calls, and reports the sums every 20 s.
+//! milliseconds, and the cluster must learn of failures just as fast. Yet a node cannot take a
+//! request for each call. So the clients of a large fleet report only a few randomly chosen calls
+//! at once, and the sums of the others every few seconds.
 //!
-//! docs/internals/protocol.md explains views, reports and their items, samples, sessions and
-//! streams, as a client sees them. Each further idea has the module that explains it:
+//! docs/internals/protocol.md explains views, reports, samples, sessions and streams as a client
+//! sees them, and docs/internals/load.md gives an overview. The modules explain these terms:
 //!
 //! | idea | module |
 //! | --- | --- |
@@ -25,18 +23,8 @@
 //! service. A *tick* is the periodic work of the node, every 250 ms. A *fast tick* comes every
 //! 20 ms.
 //!
-//! # From a report to a view
-//!
-//! 1. A client sends a report. The node can delay it for a moment, to collect several reports.
-//! 2. The node measures the traffic from the report. More traffic leads to a slower pace and to
-//!    lower shares.
-//! 3. Raft replicates the report. Every node applies it to its copy of the circuit, and that causes
-//!    events.
-//! 4. For each event, the node looks up the feed of the circuit. The streams in the feed send a new
-//!    view to those clients that need one.
-//!
-//! The data of this crate is not replicated: each node sets the pace of its own clients. Start with
-//! [`FleetLogic`], which [`Fleet`] runs on a node. docs/internals/protocol.md has the messages.
+//! Nothing here is replicated. Start with [`FleetLogic`], which [`Fleet`] runs on a node, or with
+//! "Path of a report" in ARCHITECTURE.md.
 
 mod admitted;
 mod call_rate;

@@ -1,19 +1,5 @@
 //! The entry point of this crate: [`FleetLogic`] has all that one node decides for its clients.
 //!
-//! The outcomes of one report are its *batch*. The node must answer three questions for each
-//! client:
-//!
-//! - **Which view does the client need?** [`FleetLogic::view`] answers that for a single request,
-//!   and [`crate::stream`] for a stream.
-//! - **How often may the client report?** The [pace](crate::pace) has the intervals, and the
-//!   [share](crate::shares) of a circuit says how many calls are reported at once.
-//! - **How long can its report wait?** The node delays reports, so that several fit into one entry
-//!   of the Raft log. [`FleetLogic::on_batch`] chooses the delay.
-//!
-//! For example, a client reports the failure that opens a circuit. The node calls `on_batch`, which
-//! gives the report no delay, and passes the report to Raft. When the entry is applied, every node
-//! calls [`FleetLogic::on_applied`]. That wakes the circuit's streams, and each sends the new view.
-//!
 //! The logic has no tasks, and gets the time from its caller. So a node runs it in real time, and
 //! `bench/outages` in simulated time.
 
@@ -91,8 +77,6 @@ impl<S: LocalState> FleetLogic<S> {
 
     /// Adapts the shares to the traffic. Call this method at intervals of [`TICK`](crate::TICK).
     pub fn tick(&self, has_quorum: bool, now: Instant) {
-        // `keep` is how long a client without a stream still counts after its last report. While
-        // the cluster is slow, clients report fewer calls than they make, so no share may rise.
         let (keep, is_slow) = {
             let pace = self.pace.lock();
             (pace.syncing_time(), pace.is_slow(now))
@@ -120,9 +104,6 @@ impl<S: LocalState> FleetLogic<S> {
             self.flush_early.wake_by_ref();
         }
         let mut pace = self.pace.lock();
-        // `counts` has the numbers of clients and streams. `flood_share` is the cap on all shares
-        // while too many samples arrive. The clients of circuits with reduced sampling can report
-        // less often.
         (pace.counts, pace.flood_share) = (feeds.counts(), feeds.flood_share());
         (pace.has_reduced_sampling, pace.spread) = (feeds.has_reduced_sampling(), feeds.spread());
         result
@@ -138,8 +119,6 @@ impl<S: LocalState> FleetLogic<S> {
         now: Instant,
     ) -> Report {
         let max_share = self.pace(now).max_share;
-        // A batch is *quiet* if no decision depends on it, and *reduced* if its circuits have also
-        // had no failure for a while. Such batches can wait for longer.
         let (is_quiet, is_reduced) = self.change_feeds(|feeds| {
             feeds.count_calls(&self.replica, instance, &mut batch, max_share, now);
             let is_quiet = options.can_wait && feeds.is_quiet(instance, &batch);
@@ -151,7 +130,6 @@ impl<S: LocalState> FleetLogic<S> {
             self.replica
                 .read(|machine| machine.extend_certain_runs(&mut batch.items));
         }
-        // An overloaded node refuses the reports with the lowest priority first.
         let priority = Priority::of(&batch, options.can_wait);
         let delay = if options.can_wait {
             self.pace.lock().count_report(&batch, is_quiet, is_reduced, now)
@@ -206,15 +184,12 @@ impl<S: LocalState> FleetLogic<S> {
         self.pace.lock().message(now)
     }
 
-    /// Refuses a client's request for a permit without asking the leader, if this node's own state
-    /// allows that. Returns the refusal and the revision of that state. `None`: the request must go
-    /// to the leader.
+    /// Refuses a request for a permit by this node's own state, and returns that state's revision.
+    /// `None`: the request must go to the leader.
     ///
-    /// A half-open circuit usually allows one probe, and all other clients ask in vain. So if its
-    /// state has no permit for this client, the node refuses by itself in two cases:
-    ///
-    /// - The circuit has more than 8 clients on this node.
-    /// - A permit is free, but this client must let healthier clients probe first.
+    /// A half-open circuit usually allows one probe, and all other clients ask in vain. So the node
+    /// refuses by itself if the fleet is large, or if this client must let healthier ones probe
+    /// first.
     ///
     /// A client repeats its request if the answer was lost. So the node never refuses a `permit`
     /// that the cluster has granted already.

@@ -1,11 +1,8 @@
 //! Limits the memory of all streams of a node together: `limits.max_watch_bytes`.
 //!
-//! A client chooses how many circuits its stream watches, and each costs about 100 bytes. So 5,000
-//! streams with 1,000 circuits each would take 500 MB. A stream therefore gets a [`Reservation`]
-//! first, and is refused if the limit is reached.
-//!
-//! The limit counts the memory that grows with the request of a stream, or with its views. The
-//! memory that each stream needs anyway is limited by the number of subscribers.
+//! A client chooses how many circuits its stream watches, so a stream first needs a [`Reservation`]
+//! for the memory that grows with its request or its views. The memory that each stream needs
+//! anyway is limited by the number of subscribers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

@@ -1,17 +1,11 @@
 //! Makes clients send fewer messages as their number and the load of this node grow.
 //!
-//! If each client reported once a second, the load of a node would grow with its fleet. So the node
-//! has a [`Budget`] for each kind of message, and divides it among its clients. For example, it
-//! wants 25 regular reports a second. With 300 clients, it asks each for one report in 300 / 25 =
-//! 12 s. These intervals are the *pace*, which each response carries. A *small* fleet, of up to 8
-//! clients ([`SMALL_FLEET`]), is not slowed down.
+//! The node has a [`Budget`] for each kind of message, and divides it among its clients. The
+//! resulting intervals are the *pace*, which each response carries: see "The pace" in
+//! docs/internals/load.md. A *regular report* has the summed outcomes of a client's calls. Outcomes
+//! that can open a circuit are reported at once, whatever the pace.
 //!
-//! A *regular report* has the summed outcomes of a client's calls. Outcomes that can open a circuit
-//! are reported at once, whatever the pace. In a [flood](crate::shares), the pace also has a
-//! `max_share`, which caps the share of each circuit.
-//!
-//! This module also chooses how long the node [delays](crate::group) a report, so that several
-//! reports fit into one entry of the Raft log.
+//! This module also chooses how long the node [delays](crate::group) a report.
 
 use std::time::Duration;
 
@@ -80,11 +74,9 @@ const REPLACED_CIRCUITS: Budget = Budget {
 const FEW_CIRCUITS: usize = 16;
 /// The shortest pause of a client that got no permit, in milliseconds.
 const MIN_PERMIT_PAUSE_MS: u32 = 20;
-/// A node with up to this many clients tells them at once when it loses its quorum. A node with
-/// more clients first waits for a *grace* time, in which the quorum may return.
+/// A node with up to this many clients has no [grace time](Pace::quorum_grace).
 const CLIENTS_WITHOUT_GRACE: usize = 100;
-/// The grace time for each client beyond `CLIENTS_WITHOUT_GRACE`. With 200 clients, it is 100 *
-/// 10 ms = 1 s.
+/// The grace time for each further client.
 const GRACE_PER_CLIENT: Duration = Duration::from_millis(10);
 /// The longest grace time. It is longer than the cluster needs to elect a new leading node.
 const MAX_QUORUM_GRACE: Duration = Duration::from_secs(5);
@@ -95,8 +87,7 @@ const STREAMS_OF_CLIENT: usize = 8;
 const SYNCING_TIME: Duration = Duration::from_secs(5);
 /// A node begins to delay reports when it gets this many a second.
 const MIN_DELAYED_RATE: f64 = 40.0;
-/// The delay of a report is `DELAY_STEP * (reports a second + clients)`, up to [`MAX_DELAY`]. With
-/// 100 reports a second and 50 clients, it is 150 * 0.2 ms = 30 ms.
+/// The delay of a report is `DELAY_STEP * (reports per second + clients)`, up to [`MAX_DELAY`].
 const DELAY_STEP: Duration = Duration::from_micros(200);
 /// The longest delay of a report that is not quiet.
 pub(crate) const MAX_DELAY: Duration = Duration::from_millis(100);
@@ -111,8 +102,6 @@ const FLOOD_TIME: Duration = Duration::from_secs(4);
 /// The clients and the load of this node.
 #[derive(Debug)]
 pub(crate) struct Pace {
-    /// The numbers of clients with a stream (`watching`) and without one (`syncing`), of `streams`,
-    /// and of the circuits of all streams together (`watched`).
     pub(crate) counts: ClientCounts,
     /// The `max_share` during a flood of samples.
     pub(crate) flood_share: f64,
@@ -169,8 +158,6 @@ impl Pace {
             // then need a log entry of its own.
             return MAX_QUIET_DELAY;
         }
-        // `delay = min(DELAY_STEP * (reports a second + clients), MAX_DELAY)`: the busier the node
-        // is, the more reports share a log entry.
         match self.reports.at(now) * self.spread {
             rate if rate < MIN_DELAYED_RATE => Duration::ZERO,
             rate => DELAY_STEP
@@ -255,8 +242,7 @@ impl Pace {
 
     /// The interval of regular reports, in milliseconds. 0: the client chooses it.
     fn report_ms(&self, budget: &Budget) -> u32 {
-        // `interval = max(interval, 1 s) * min(latency / SLOW_REPORT, MAX_SLOWDOWN)` while reports
-        // are slow, so that an overloaded node gets fewer. A small fleet is not slowed down.
+        // An overloaded node asks for fewer reports, except from a small fleet.
         let slowdown = self.latency.div_duration_f64(SLOW_REPORT).min(MAX_SLOWDOWN);
         match budget.interval_ms(self.reporters()) {
             ms if slowdown > 1.0 && ms > 0 => (f64::from(ms.max(1000)) * slowdown) as u32,
@@ -291,7 +277,6 @@ impl Budget {
         if clients <= SMALL_FLEET {
             return 0;
         }
-        // `interval = clients / per_second` seconds, because each client counts once an interval.
         (clients * 1000 / self.per_second).min(self.max_ms) as u32
     }
 }

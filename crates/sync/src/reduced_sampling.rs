@@ -1,24 +1,8 @@
 //! Reduces the sampling of a circuit while none of its calls fail, which saves most of its reports.
 //!
-//! In a large fleet, only [samples](crate::sampling) count as consecutive failures. They cost a
-//! node 16 to 32 reports per second for a busy circuit, even if no call has failed for days. But
-//! the cluster needs a success only to reset that count, which is zero as long as nothing fails.
-//!
-//! So after 10 s without a failure, the clients stop sampling, and report each failure at once
-//! instead. Those failures do not count as consecutive, because the successes between them are
-//! unknown. The first one restores the full sampling rate. The price is that a dead dependency gets
-//! a few more calls before the circuit opens.
-//!
-//! An adaptive circuit also needs the durations of healthy calls. It therefore keeps a quarter of
-//! its samples, and a [rising latency](crate::latency) also restores its full rate.
-//!
-//! # Resting circuits
-//!
-//! A few processes can use so many adaptive circuits that the node's budget gives each only one
-//! sample per second. That is too little to find an outage quickly, and together too much for those
-//! processes. So these circuits *rest* while they are healthy: their clients sample nothing, and
-//! the node takes each regular report as one sample. A circuit that wakes then has the budget
-//! almost to itself.
+//! [Samples](crate::sampling) cost a node 16 to 32 reports per second for a busy circuit, even if
+//! no call has failed for days. "Reduced sampling" and "Resting circuits" in docs/internals/load.md
+//! explain when a circuit can do without them, and at what price.
 //!
 //! # Restoring the full rate
 //!
@@ -123,8 +107,7 @@ impl ReducedSampling {
         replica: &impl LocalState,
         now: Instant,
     ) {
-        // `shares` has the measured traffic. An adaptive circuit gives up most of its samples, so
-        // it must have enough of them to find an outage with fewer (`has_spare_samples`).
+        // An adaptive circuit must have enough samples to find an outage with fewer.
         let has_enough =
             || shares.has_spare_samples(name, now) && shares.calls(name, now) >= 2.0 * ADAPTIVE_CALLS;
         let rests = may_rest(feed) && shares.is_crowded(name, 1.0);

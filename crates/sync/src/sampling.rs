@@ -1,16 +1,11 @@
 //! The arithmetic of sampling: how many samples a node wants, and how many calls they stand for.
 //!
-//! "Sampling" in docs/internals/protocol.md explains why a large fleet samples its calls. With
-//! 10,000 calls a second and a share of 0.002, a fleet sends 20 samples a second. A share that is
-//! too high costs more reports, and one that is too low delays an opening. Neither makes a wrong
-//! opening more likely.
+//! "Sampling" in docs/internals/protocol.md explains why a large fleet samples its calls. A share
+//! that is too high costs more reports, and one that is too low delays an opening. Neither makes a
+//! wrong opening more likely.
 //!
-//! [`crate::shares`] keeps the share of each circuit, and uses the functions here. Two methods of
-//! an item have similar names:
-//!
-//! - `item.sampled()` returns its samples.
-//! - `item.summary.sample()` returns the counts for the failure rate. These include the calls that
-//!   were not sampled.
+//! Note that `item.sampled()` returns an item's samples, while `item.summary.sample()` returns its
+//! counts for the failure rate, which include the calls that were not sampled.
 
 use std::time::Duration;
 
@@ -18,15 +13,11 @@ use tokio::time::Instant;
 
 use brama_core::command::ReportItem;
 
-/// The samples a second that a node wants for all busy circuits together. A busy circuit has more
-/// calls than it needs samples.
+/// The samples per second that a node wants for all [busy](crate::shares) circuits together.
 pub(crate) const BUSY_SAMPLES: f64 = 160.0;
-/// The samples a second that a node wants for all quiet circuits together. A quiet circuit has no
-/// more calls than it needs samples.
+/// The same for all quiet circuits.
 pub(crate) const QUIET_SAMPLES: f64 = 320.0;
-/// The most samples a second of all circuits together during a flood, in which more samples arrive
-/// than the two budgets above allow. If the shares give more than this, [`flood_share`] caps all
-/// shares.
+/// During a flood, [`flood_share`] keeps the samples per second of all circuits within this number.
 const MAX_SAMPLES: f64 = 1000.0;
 /// By chance, a client can make more calls for one sample than its share lets one expect.
 /// [`stated_calls`] believes at most this many times the expected number.
@@ -35,7 +26,7 @@ const MAX_LUCK: f64 = 8.0;
 /// a long time, and says little about the current calls a second.
 const MAX_SAMPLES_OF_ITEM: u64 = 64;
 /// The samples per second that a circuit gets however many circuits there are, unless it
-/// [rests](crate::reduced_sampling#resting-circuits).
+/// [rests](crate::reduced_sampling).
 pub(crate) const MIN_SAMPLES: f64 = 1.0;
 
 /// A moving average of a count a second, with exponential decay.
@@ -57,13 +48,11 @@ impl Rate {
     }
 
     pub(crate) fn at(&self, now: Instant) -> f64 {
-        // `rate = value * exp(-elapsed / memory)`
         self.value * (-now.saturating_duration_since(self.at).as_secs_f64() / self.memory).exp()
     }
 
     pub(crate) fn add(&mut self, count: f64, now: Instant) {
-        // `rate += count / memory`. The decay integrates to `memory`, so a steady input converges
-        // to its count a second.
+        // The decay integrates to `memory`, so a steady input converges to its count per second.
         (self.value, self.at) = (self.at(now) + count / self.memory, now.max(self.at));
     }
 
@@ -128,9 +117,7 @@ pub(crate) fn has_samples(item: &ReportItem) -> bool {
 /// change of the rate too late.
 pub(crate) fn estimated_calls(item: &ReportItem, share: f64, failure_factor: f64) -> f64 {
     match item.sampled() {
-        // `calls = (successes + min(failures, 1) / failure_factor) / share`. Only one failure
-        // counts. If failures follow each other quickly, a client samples all of them whatever its
-        // share, so they do not stand for more calls.
+        // Only one failure counts, because a client samples all quick failures, whatever its share.
         Some(sampled) => (sampled.successes as f64 + sampled.failures.min(1) as f64 / failure_factor) / share,
         None => item.summary.sample().calls as f64,
     }
@@ -145,8 +132,7 @@ pub(crate) fn stated_calls(item: &ReportItem, share: f64) -> f64 {
         // The generation says in which state of the circuit the calls began. With 0, they belong to
         // no state that the client had from the cluster, and count only for the totals.
         _ if item.generation == Some(0) => 0.0,
-        // `calls <= MAX_LUCK * (min(samples, MAX_SAMPLES_OF_ITEM) + 1) / share`, so that an item
-        // that sums up a long time does not distort the calls a second.
+        // An item that sums up a long time must not distort the calls per second.
         Some(sampled) => calls.min(MAX_LUCK * (sampled.calls().min(MAX_SAMPLES_OF_ITEM) + 1) as f64 / share),
         None => calls,
     }

@@ -1,25 +1,17 @@
 //! Measures the calls of each circuit, and chooses which share of them its clients sample.
 //!
 //! Too many [samples](crate::sampling) overload the node, and too few delay an opening. So a node
-//! wants `16 + clients / 24` samples a second of each circuit, and at most 32. The *share* is the
+//! wants `16 + clients / 24` samples per second of each circuit, and at most 32. The *share* is the
 //! probability of sampling a call that gives this number. A syncing client always samples. A client
 //! with a stream samples if the circuit is adaptive, or has more than [`SMALL_FLEET`] clients.
-//!
-//! For example, a circuit with 24 clients wants 16 + 1 = 17 samples a second. At 1,700 calls a
-//! second, its share is 17 / 1,700 = 0.01. At 10 calls a second, every call is needed, and the
-//! share is 1.
 //!
 //! A node also has a budget of samples for all circuits together. A *quiet* circuit has no more
 //! calls than it wants samples, and a *busy* one has more. The two kinds have separate budgets, so
 //! a busy circuit never lowers the share of a quiet one.
 //!
-//! These numbers are for a cluster of up to three nodes. In a larger one, a node multiplies the
-//! calls and the clients of a circuit by its [spread](crate::spread), and so chooses the share that
-//! one of three nodes would.
-//!
-//! [`Shares::tick`] adapts the shares four times a second. In a *flood*, a circuit suddenly gets
-//! far more samples than it wants. [`Shares::count`] then lowers its share without waiting for the
-//! tick.
+//! In a cluster of more than three nodes, a node multiplies the calls and the clients of a circuit
+//! by its [spread](crate::spread). In a *flood*, a circuit suddenly gets far more samples than it
+//! wants, and [`Shares::count`] lowers its share without waiting for the tick.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -299,8 +291,6 @@ impl Shares {
                 awake[usize::from(load.is_busy)].push(calls.min(wanted));
             }
         }
-        // Divide each budget. The result is the most samples a second that one circuit gets. A
-        // circuit that wants less gets all that it wants, and the others divide the rest equally.
         let divide = |[quiet, busy]: [Vec<f64>; 2]| {
             [
                 sampling::fair_limit(quiet, QUIET_SAMPLES),

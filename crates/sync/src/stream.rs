@@ -1,18 +1,8 @@
 //! Produces the messages of one stream: changed views, and heartbeats between them.
 //!
 //! A stream is a client's `Watch` request. The client must notice a dead node, so an idle stream
-//! gets a *heartbeat*, a message without views. Each message also has the [pace](crate::pace).
-//!
-//! For example, a client watches 40 circuits. A message has at most 16 views, so the stream begins
-//! with at least three messages (16 + 16 + 8). All but the last of them have the flag `more`.
-//! Heartbeats follow. When one circuit opens, [`crate::feeds`] wakes the stream, and its next
-//! message has that one view.
-//!
-//! Each message says whether the node has a quorum. Without one, the node's state can be outdated,
-//! so it sends no views.
-//!
-//! This module does no I/O. The node calls [`FleetLogic::next_message`] whenever the connection can
-//! take a message.
+//! gets a *heartbeat*, a message without views. Without a quorum, the node's state can be outdated,
+//! so it sends only heartbeats.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -35,9 +25,8 @@ pub struct StreamOptions {
     pub heartbeat_ms: u32,
     /// Whether each view also has the full status of its circuit.
     pub with_status: bool,
-    /// The request can name circuits that the node refuses to watch. This list has a view with an
-    /// error for each of them. The node sends these views in the first message that says that it
-    /// has a quorum.
+    /// A view with an error for each circuit that the node refuses to watch. They go into the first
+    /// message with a quorum.
     pub refused: Vec<v1::CircuitView>,
 }
 
@@ -133,8 +122,8 @@ impl<S: LocalState> FleetLogic<S> {
     /// an opening makes all streams send at once. With a fixed interval, all their later heartbeats
     /// would come at once too.
     fn next_heartbeat(&self, interval: Duration, random: &mut impl RngExt, now: Instant) -> Instant {
-        // `time = now + interval * random(0.9..1.0)`, rounded down to a multiple of `step` since
-        // the start. So several heartbeats fall on the same time, and the node wakes less often.
+        // Rounding down to a multiple of `step` lets heartbeats coincide, so the node wakes less
+        // often.
         let latest = now + interval.mul_f64(random.random_range(0.9..1.0));
         let step = (interval / 10).min(TICK).as_nanos().max(1);
         latest - Duration::from_nanos(((latest - self.started_at).as_nanos() % step) as u64)

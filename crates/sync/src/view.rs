@@ -8,9 +8,6 @@
 //! 3. [`Known::take`] adapts the view to one client. It computes the *tag* of the result, which is
 //!    a hash of its content. If the client already has a view with that tag, the node sends
 //!    nothing.
-//!
-//! For example, 100 clients watch a circuit, and the cluster suspends one of them. Only that
-//! client's view changes, and gets a new tag. The other 99 get no message.
 
 use std::num::NonZeroU64;
 use std::sync::Arc;
@@ -315,8 +312,6 @@ pub(crate) fn build(
         if is_adaptive && !context.is_large {
             message = view::of_machine(machine, name, now, Some(sampling));
         }
-        // For a window of calls, the view asks for a report after each `every_calls` calls. While
-        // the circuit is far from opening, `relax` lets clients report less often.
         let has_call_window = message.report.is_some_and(|report| report.every_calls > 0);
         let is_strained = has_call_window && (context.is_strained || call_window::is_strained(machine, name));
         if has_call_window && !is_strained {

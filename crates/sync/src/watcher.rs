@@ -1,13 +1,8 @@
 //! Remembers for one stream which of its circuits need a new view.
 //!
 //! A queue of views would grow without limit for a slow client. So a [`Watcher`] has only one bit
-//! for each circuit, its mark. When a circuit changes, its [feed](crate::feed) sets the mark in
-//! each stream that watches it. When the stream can send, it takes the marks and builds the current
-//! views.
-//!
-//! For example, a circuit opens, becomes half-open and closes while a client's connection is
-//! blocked. That sets the same bit three times, and the client then gets one view, of the closed
-//! circuit.
+//! for each circuit, its mark, which the circuit's [feed](crate::feed) sets. When the stream can
+//! send, it builds the current views of the marked circuits, and so skips those in between.
 
 use std::sync::Arc;
 use std::task::Waker;
@@ -48,14 +43,11 @@ pub(crate) struct Watcher {
     pub(crate) marks: Marks,
     /// The circuits that the client has reported in this period, and their number in the last one.
     pub(crate) reported: (Marks, usize),
-    /// The node counts the changes that concern all circuits, such as a new default policy. This is
-    /// that count when the stream last took its marks. If the node's count differs, all circuits of
-    /// the stream count as marked.
+    /// The epoch of [`Feeds`](crate::feeds::Feeds) when the stream last took its marks.
     pub(crate) epoch: u32,
     /// Whether the client has the default policy of the cluster.
     pub(crate) has_defaults: bool,
-    /// A client of a large fleet reports [randomly chosen calls](crate::sampling) at once. This is
-    /// the highest probability with which it may choose a call, as it was last told.
+    /// The cap on all shares that the client was last told.
     pub(crate) max_share: f64,
     /// Wakes the task that sends the messages of the stream.
     pub(crate) wake: Waker,

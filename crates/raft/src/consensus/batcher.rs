@@ -4,8 +4,7 @@
 //! one cluster time. So a single command is written at once, and a busy leader writes large
 //! entries.
 //!
-//! If the same number of clients sends commands again and again,
-//! [`commit_delay`](super::commit_delay) delays an entry to fill it.
+//! [`commit_delay`](super::commit_delay) can delay an entry to fill it.
 
 use std::time::Duration;
 

@@ -1,16 +1,7 @@
 //! Replaces a leader whose process has ended, without waiting for an election timeout.
 //!
-//! The kernel closes the connections of such a process, and refuses new ones. A voter takes its
-//! leader for gone if all of this holds:
-//!
-//! 1. The leader has closed every connection on which it sent entries or heartbeats.
-//! 2. It has opened no new one in the time that a running leader needs for that.
-//! 3. Its port, which has responded before, refuses a connection.
-//!
-//! The voter then asks the others what they see, which changes nothing on them. If a majority takes
-//! the leader for gone, the voter with the longest log starts an election. As in a transfer of
-//! leadership, that election ignores the old leader's lease. No read or write relies on the lease,
-//! so a wrong sign cannot make one stale. In every other case the election timeouts apply.
+//! "Early elections" in docs/internals/elections.md has the signs by which a voter takes its leader
+//! for gone, and explains why a wrong sign cannot make a read stale.
 //!
 //! openraft can also end the lease on one follower, but for the rest of the term. After one wrong
 //! sign, that follower would help any other to depose the leader.

@@ -9,10 +9,9 @@
 //! Usually the node knows cluster time already, because it has received entries from an earlier
 //! leader since its start. It then asks the other nodes only whether they know a later time.
 //!
-//! If no node of a majority knows cluster time, the whole cluster was down. Each node of this
-//! majority then estimates the time from its wall clock (see `time::cluster_clock`). The leader
-//! takes the median, but at least the newest time in the log. So a single wrong wall clock never
-//! ends a timer early.
+//! If no node of a majority knows cluster time, each estimates it from its wall clock (see
+//! [`crate::cluster_clock`]). The leader takes the median, but at least the newest time in the log,
+//! so a single wrong wall clock never ends a timer early.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -42,9 +42,6 @@ pub(crate) struct LeadershipTransfer {
 impl LeadershipTransfer {
     /// Hands leadership to `target`, or else to the voter with the healthiest disk and the longest
     /// log. Returns the id of the new leader.
-    ///
-    /// # Errors
-    /// [`AdminError`].
     pub(crate) async fn transfer(&self, target: Option<u64>) -> Result<u64, AdminError> {
         let me = self.node.id();
         let voters = self.voters();

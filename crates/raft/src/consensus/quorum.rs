@@ -14,9 +14,8 @@ use super::progress::ProgressTracker;
 
 /// What this node knows about the majority. Cheap to clone.
 ///
-/// A leader knows when a majority last responded. A follower knows when it last received a message
-/// from a leader that had a majority. A leader without one still sends heartbeats to the followers
-/// that it reaches.
+/// A leader without a majority still sends heartbeats to the followers that it reaches, so a
+/// follower counts only those of a leader with one.
 #[derive(Clone)]
 pub(crate) struct Quorum {
     patience: Duration,

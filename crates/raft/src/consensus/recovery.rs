@@ -10,8 +10,7 @@ use crate::storage::state_store::RaftHandle;
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Sets `recovered` once the state contains every committed entry that this node's disk knew of
-/// when the node started.
+/// Sets `recovered` then.
 pub(crate) async fn wait_for_recovery(
     raft: RaftHandle,
     recovered: watch::Sender<bool>,

@@ -53,9 +53,6 @@ pub(crate) struct ClusterAdmin {
 impl ClusterAdmin {
     /// Makes a change, through the leader if this node does not lead. Returns the id of the member,
     /// of the new leader, or the new feature level.
-    ///
-    /// # Errors
-    /// [`AdminError`].
     pub(crate) async fn change(&self, change: pb::MembershipChange) -> Result<u64, AdminError> {
         if !self.leader.is_self() {
             return self.forward(change).await;
@@ -94,9 +91,6 @@ impl ClusterAdmin {
 
     /// [`ClusterAdmin::change`], repeated until `deadline` while there is no leader or the outcome
     /// is unknown. All changes but transfers may be repeated: they do nothing the second time.
-    ///
-    /// # Errors
-    /// [`AdminError`].
     pub(crate) async fn change_until(
         &self,
         change: pb::MembershipChange,

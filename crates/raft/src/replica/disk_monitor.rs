@@ -1,15 +1,8 @@
 //! Watches the disk of the data directory. A node with an unhealthy disk hands over leadership.
 //!
-//! | state | condition | reaction |
-//! | --- | --- | --- |
-//! | ok | | |
-//! | low | free space is below `min_free_bytes` | hands leadership to a healthier node |
-//! | slow | a flush exceeds the longest election timeout | the same, and is never a candidate |
-//! | full | a write failed for lack of space | the same, and accepts only what fits its journal |
-//!
-//! **Leadership goes to a voter with a healthier disk. If there is none, this node continues to
-//! lead.** So three nodes on one disk that is nearly full work until a write fails, and leadership
-//! does not move back and forth. A low disk is ok again at 25 % above `min_free_bytes`.
+//! "A full or hanging disk" in docs/internals/storage.md lists the states and the reactions. If no
+//! voter has a healthier disk, this node continues to lead, so that leadership does not move back
+//! and forth. A low disk is ok again at 25 % above `min_free_bytes`.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,16 +1,8 @@
 //! The data directory of a node: which node it belongs to, and the lock that keeps other processes
 //! out.
 //!
-//! ```text
-//! <dir>/lock            held by the running process
-//! <dir>/identity.json   node, cluster, and the incarnation of the directory
-//! <dir>/log/            see `log_store`
-//! <dir>/snapshots/      see `state_store`
-//! <dir>/clock.json      difference between cluster time and the wall clock: see `cluster_clock`
-//! <dir>/restored.state  the state with which this node creates its cluster: see `restored`
-//! <dir>/restored.json   where that state is from
-//! <dir>/out-of-service.txt   exists if the data must not be used again: see `quarantine`
-//! ```
+//! docs/internals/storage.md lists its files.
+//!
 //! A node must remember its votes and acknowledgements. So an incomplete directory is never treated
 //! as a new one: if a file is missing, damaged, or belongs to another node, the node does not
 //! start, and the error says what to do.

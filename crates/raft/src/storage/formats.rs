@@ -102,8 +102,6 @@ pub(crate) fn encode_membership(membership: &OpenraftMembership) -> Vec<u8> {
     encode(&Membership::from(membership))
 }
 
-/// # Errors
-/// [`FormatError`].
 pub(crate) fn decode_membership(json: &[u8]) -> Result<OpenraftMembership, FormatError> {
     decode::<Membership>(json)?.try_into()
 }
@@ -112,8 +110,6 @@ pub(crate) fn encode_snapshot_meta(meta: &types::SnapshotMeta) -> Vec<u8> {
     encode(&SnapshotMeta::from(meta))
 }
 
-/// # Errors
-/// [`FormatError`].
 pub(crate) fn decode_snapshot_meta(json: &[u8]) -> Result<types::SnapshotMeta, FormatError> {
     decode::<SnapshotMeta>(json)?.try_into()
 }
@@ -125,8 +121,6 @@ pub(crate) fn encode_snapshot_head(head: &SnapshotHead) -> Vec<u8> {
     })
 }
 
-/// # Errors
-/// [`FormatError`].
 pub(crate) fn decode_snapshot_head(json: &[u8]) -> Result<SnapshotHead, FormatError> {
     let Head { meta, ever_members } = decode(json)?;
     let meta = meta.try_into()?;
@@ -146,8 +140,6 @@ pub(crate) fn encode_transfer_response(response: &TransferLeaderResponse<TypeCon
     }))
 }
 
-/// # Errors
-/// [`FormatError`].
 pub(crate) fn decode_transfer_response(
     json: &[u8],
 ) -> Result<TransferLeaderResponse<TypeConfig>, FormatError> {

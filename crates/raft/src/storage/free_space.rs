@@ -5,9 +5,6 @@ use std::path::Path;
 
 /// Bytes that an unprivileged process can still write to the file system of `path`. Blocks, on some
 /// network file systems for a long time.
-///
-/// # Errors
-/// The error of the system.
 pub(crate) fn available(path: &Path) -> io::Result<u64> {
     let found = rustix::fs::statvfs(path)?;
     Ok(found.f_bavail.saturating_mul(found.f_frsize))

@@ -34,9 +34,6 @@ impl DataDirHandle {
     }
 
     /// Runs `work` on a thread that may block.
-    ///
-    /// # Errors
-    /// [`WriteError`].
     pub(crate) async fn write<T, W>(&self, work: W) -> Result<T, WriteError>
     where
         T: Send + 'static,

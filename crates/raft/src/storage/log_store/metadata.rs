@@ -1,15 +1,13 @@
 //! Two small records beside the entries: [`LogMetadata`] at the end of each group, and the
 //! [`DurableMark`] in its own file.
 //!
-//! The metadata contains the vote, where the log begins, and an entry that must exist. Each version
-//! of it has a number, `seq`. The mark contains the `seq` of the newest metadata that is known to
-//! be durable. The journal ends with its last complete group. That is right after a crash, but
-//! wrong after damage: if a bit flips in the last group, acknowledged entries are missing. The mark
-//! detects this, because the metadata that is found must not be older.
+//! Each version of the metadata has a number, `seq`, and the mark contains the newest one that is
+//! known to be durable. The journal ends with its last complete group. That is right after a crash,
+//! but if a bit flips in the last group, acknowledged entries are missing. The mark detects this,
+//! because the metadata that is found must not be older.
 //!
-//! The mark is not synced with each flush. It is written *after* the flush, so it is correct
-//! whenever it reaches the disk. After a power cut it may be some seconds old, and then does not
-//! detect a bit that flips in the very last group at the same time.
+//! The mark is written *after* each flush and not synced, so it is correct whenever it reaches the
+//! disk. "Damaged files" in docs/internals/storage.md says what an old mark misses.
 
 use std::fs::File;
 use std::io;
