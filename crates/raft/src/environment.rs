@@ -46,16 +46,20 @@ pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// New connections from other nodes.
 pub type Incoming = Pin<Box<dyn Stream<Item = io::Result<PeerStream>> + Send>>;
 
-/// The machine that a replica runs on.
+/// The machine that a replica runs on. By default, it has the threads of the operating system.
 pub trait Environment: Send + Sync + 'static {
     /// Does work that may block, on another thread. If the process ends, it may never be done.
-    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>);
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        SystemThreads.spawn_blocking(work);
+    }
 
     /// Runs the writer of a log. Returns its thread, if that has to be joined at the end.
     ///
     /// # Errors
     /// When no thread can be created.
-    fn spawn_log_writer(&self, writer: LogWriter) -> io::Result<Option<JoinHandle<()>>>;
+    fn spawn_log_writer(&self, writer: LogWriter) -> io::Result<Option<JoinHandle<()>>> {
+        SystemThreads.spawn_log_writer(writer)
+    }
 
     /// Listens for other nodes.
     fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Incoming>>;
@@ -94,14 +98,6 @@ impl Threads for ThreadsOf {
 pub struct System;
 
 impl Environment for System {
-    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        SystemThreads.spawn_blocking(work);
-    }
-
-    fn spawn_log_writer(&self, writer: LogWriter) -> io::Result<Option<JoinHandle<()>>> {
-        SystemThreads.spawn_log_writer(writer)
-    }
-
     fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Incoming>> {
         LimitedSystem(MAX_PORT_DESCRIPTORS).listen(address)
     }
@@ -116,14 +112,6 @@ impl Environment for System {
 pub struct LimitedSystem(pub usize);
 
 impl Environment for LimitedSystem {
-    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        System.spawn_blocking(work);
-    }
-
-    fn spawn_log_writer(&self, writer: LogWriter) -> io::Result<Option<JoinHandle<()>>> {
-        System.spawn_log_writer(writer)
-    }
-
     fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Incoming>> {
         Box::pin(peer_port::listen(address, self.0, |stream, permits| {
             Box::pin(accept_http2(stream, permits))

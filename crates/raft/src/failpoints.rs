@@ -18,125 +18,81 @@
 
 pub mod fault_build;
 
-/// A point in the code that a node passes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Point {
-    /// Before entries are appended to the log.
-    AppendBefore,
-    /// The entries are in memory, and nothing is written.
-    AppendAfter,
-    /// Before a group is written to the journal.
-    WriteBefore,
-    /// The group is written, but not synced.
-    FlushBefore,
-    /// The group is on disk, but not acknowledged.
-    FlushAfter,
-    /// Before a vote is written.
-    VoteBefore,
-    /// The vote is on disk, but not sent.
-    VoteAfter,
-    /// Before entries are truncated.
-    TruncateBefore,
-    /// The truncation is on disk.
-    TruncateAfter,
-    /// Before entries are purged.
-    PurgeBefore,
-    /// The purge is on disk.
-    PurgeAfter,
-    /// Before a snapshot is written.
-    SnapshotBefore,
-    /// The snapshot is complete, with a temporary name.
-    RenameBefore,
-    /// The snapshot has its final name, and older ones still exist.
-    RenameAfter,
-    /// A snapshot has arrived from the leader.
-    InstallBefore,
-    /// The state was replaced by the snapshot.
-    InstallAfter,
-    /// Before an entry is applied.
-    ApplyBefore,
-    /// The entry is applied, and callers have no reply yet.
-    ApplyAfter,
-    /// Before subscribers are notified of events.
-    PublishBefore,
-    /// Subscribers are notified.
-    PublishAfter,
-    /// Before a timer is proposed.
-    TimerBefore,
-    /// The timer is applied.
-    TimerAfter,
-    /// Before a follower forwards commands to the leader.
-    ForwardBefore,
-    /// The follower has the leader's answers, and callers have no reply yet.
-    ForwardAfter,
-    /// The leader has received commands of a follower.
-    ForwardedBefore,
-    /// The commands are applied, and the follower has no answer yet.
-    ForwardedAfter,
+macro_rules! points {
+    ($($(#[$doc:meta])* $point:ident = $name:literal,)*) => {
+        /// A point in the code that a node passes.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Point {
+            $($(#[$doc])* $point,)*
+        }
+
+        impl Point {
+            /// All points.
+            pub const ALL: [Self; [$($name),*].len()] = [$(Self::$point),*];
+
+            /// The name in rules.
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$point => $name,)*
+                }
+            }
+        }
+    };
 }
 
-impl Point {
-    /// All points.
-    pub const ALL: [Self; 26] = [
-        Self::AppendBefore,
-        Self::AppendAfter,
-        Self::WriteBefore,
-        Self::FlushBefore,
-        Self::FlushAfter,
-        Self::VoteBefore,
-        Self::VoteAfter,
-        Self::TruncateBefore,
-        Self::TruncateAfter,
-        Self::PurgeBefore,
-        Self::PurgeAfter,
-        Self::SnapshotBefore,
-        Self::RenameBefore,
-        Self::RenameAfter,
-        Self::InstallBefore,
-        Self::InstallAfter,
-        Self::ApplyBefore,
-        Self::ApplyAfter,
-        Self::PublishBefore,
-        Self::PublishAfter,
-        Self::TimerBefore,
-        Self::TimerAfter,
-        Self::ForwardBefore,
-        Self::ForwardAfter,
-        Self::ForwardedBefore,
-        Self::ForwardedAfter,
-    ];
-
-    /// The name in rules.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::AppendBefore => "append.before",
-            Self::AppendAfter => "append.after",
-            Self::WriteBefore => "write.before",
-            Self::FlushBefore => "flush.before",
-            Self::FlushAfter => "flush.after",
-            Self::VoteBefore => "vote.before",
-            Self::VoteAfter => "vote.after",
-            Self::TruncateBefore => "truncate.before",
-            Self::TruncateAfter => "truncate.after",
-            Self::PurgeBefore => "purge.before",
-            Self::PurgeAfter => "purge.after",
-            Self::SnapshotBefore => "snapshot.before",
-            Self::RenameBefore => "rename.before",
-            Self::RenameAfter => "rename.after",
-            Self::InstallBefore => "install.before",
-            Self::InstallAfter => "install.after",
-            Self::ApplyBefore => "apply.before",
-            Self::ApplyAfter => "apply.after",
-            Self::PublishBefore => "publish.before",
-            Self::PublishAfter => "publish.after",
-            Self::TimerBefore => "timer.before",
-            Self::TimerAfter => "timer.after",
-            Self::ForwardBefore => "forward.before",
-            Self::ForwardAfter => "forward.after",
-            Self::ForwardedBefore => "forwarded.before",
-            Self::ForwardedAfter => "forwarded.after",
-        }
-    }
+points! {
+    /// Before entries are appended to the log.
+    AppendBefore = "append.before",
+    /// The entries are in memory, and nothing is written.
+    AppendAfter = "append.after",
+    /// Before a group is written to the journal.
+    WriteBefore = "write.before",
+    /// The group is written, but not synced.
+    FlushBefore = "flush.before",
+    /// The group is on disk, but not acknowledged.
+    FlushAfter = "flush.after",
+    /// Before a vote is written.
+    VoteBefore = "vote.before",
+    /// The vote is on disk, but not sent.
+    VoteAfter = "vote.after",
+    /// Before entries are truncated.
+    TruncateBefore = "truncate.before",
+    /// The truncation is on disk.
+    TruncateAfter = "truncate.after",
+    /// Before entries are purged.
+    PurgeBefore = "purge.before",
+    /// The purge is on disk.
+    PurgeAfter = "purge.after",
+    /// Before a snapshot is written.
+    SnapshotBefore = "snapshot.before",
+    /// The snapshot is complete, with a temporary name.
+    RenameBefore = "rename.before",
+    /// The snapshot has its final name, and older ones still exist.
+    RenameAfter = "rename.after",
+    /// A snapshot has arrived from the leader.
+    InstallBefore = "install.before",
+    /// The state was replaced by the snapshot.
+    InstallAfter = "install.after",
+    /// Before an entry is applied.
+    ApplyBefore = "apply.before",
+    /// The entry is applied, and callers have no reply yet.
+    ApplyAfter = "apply.after",
+    /// Before subscribers are notified of events.
+    PublishBefore = "publish.before",
+    /// Subscribers are notified.
+    PublishAfter = "publish.after",
+    /// Before a timer is proposed.
+    TimerBefore = "timer.before",
+    /// The timer is applied.
+    TimerAfter = "timer.after",
+    /// Before a follower forwards commands to the leader.
+    ForwardBefore = "forward.before",
+    /// The follower has the leader's answers, and callers have no reply yet.
+    ForwardAfter = "forward.after",
+    /// The leader has received commands of a follower.
+    ForwardedBefore = "forwarded.before",
+    /// The commands are applied, and the follower has no answer yet.
+    ForwardedAfter = "forwarded.after",
 }
 
 /// Passes a point whose caller handles no error.

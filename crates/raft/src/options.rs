@@ -107,18 +107,14 @@ impl Timing {
     /// # Errors
     /// What is wrong with them, for people.
     pub fn check(&self) -> Result<(), String> {
-        let Times {
-            after_lease,
-            lease,
-            heartbeat,
-        } = Times::of(self);
-        if after_lease >= lease {
+        let times = Times::of(self);
+        if times.after_lease >= times.lease {
             return Err(format!(
                 "is {:?}, and must be at least 2 ms more than the shortest election timeout, {:?}",
                 self.election_max, self.election_min
             ));
         }
-        if heartbeat >= after_lease {
+        if times.heartbeat >= times.after_lease {
             return Err(format!(
                 "is {:?}, too short for a heartbeat every {:?}",
                 self.election_max, self.heartbeat
@@ -155,20 +151,16 @@ impl Times {
 /// is between three quarters of `election_max` (or `election_min`, if that is longer) and
 /// `election_max`.
 pub(crate) fn raft_config(options: &Options) -> Result<openraft::Config, StartError> {
-    let Times {
-        after_lease,
-        lease,
-        heartbeat,
-    } = Times::of(&options.timing);
+    let times = Times::of(&options.timing);
     let config = openraft::Config {
         cluster_name: options.cluster_name.clone(),
-        election_timeout_min: after_lease,
-        election_timeout_max: lease,
-        heartbeat_interval: heartbeat,
+        election_timeout_min: times.after_lease,
+        election_timeout_max: times.lease,
+        heartbeat_interval: times.heartbeat,
         enable_pre_vote: Some(true),
         // Otherwise a leader whose messages arrive, but not the responses, could block a majority
         // (openraft#2080).
-        quorum_loss_probe_interval: Some(4 * lease),
+        quorum_loss_probe_interval: Some(4 * times.lease),
         // The state is in memory. A restarted leader could return an older state than it
         // acknowledged.
         enable_leader_restore: Some(false),

@@ -440,17 +440,10 @@ impl Replica {
                 client_address: member.client_address.clone(),
                 voter: voters.contains(id),
                 away_for: away_for(id),
-                matched_index: metrics
-                    .replication
-                    .as_ref()
-                    .map(|all| all.get(id).copied().flatten().index().unwrap_or(0))
-                    .map(|index| {
-                        if *id == metrics.id {
-                            metrics.last_log_index.unwrap_or(0)
-                        } else {
-                            index
-                        }
-                    }),
+                matched_index: metrics.replication.as_ref().map(|all| match *id == metrics.id {
+                    true => metrics.last_log_index.unwrap_or(0),
+                    false => all.get(id).copied().flatten().index().unwrap_or(0),
+                }),
             })
             .collect();
         let vote = self.parts.log.vote();
@@ -552,9 +545,20 @@ impl Replica {
         self.parts.state.is_member(node_id)
     }
 
-    async fn change(&self, mut change: pb::MembershipChange, deadline: Instant) -> Result<u64, AdminError> {
-        change.token = TokenId::to_wire(self.token);
-        self.parts.admin.change_until(change, deadline).await
+    async fn change(&self, kind: Kind, node_id: u64, deadline: Instant) -> Result<u64, AdminError> {
+        self.parts
+            .admin
+            .change_until(self.change_of(kind, node_id), deadline)
+            .await
+    }
+
+    fn change_of(&self, kind: Kind, node_id: u64) -> pb::MembershipChange {
+        pb::MembershipChange {
+            kind: kind.into(),
+            node_id,
+            token: TokenId::to_wire(self.token),
+            ..Default::default()
+        }
     }
 
     /// Adds a node as a learner, after asking it for its identity. If the node is a member, this
@@ -569,14 +573,9 @@ impl Replica {
         client_address: String,
         deadline: Instant,
     ) -> Result<(), AdminError> {
-        let change = pb::MembershipChange {
-            kind: Kind::AddLearner.into(),
-            node_id,
-            peer_address,
-            client_address,
-            ..Default::default()
-        };
-        self.change(change, deadline).await.map(|_| ())
+        let mut change = self.change_of(Kind::AddLearner, node_id);
+        (change.peer_address, change.client_address) = (peer_address, client_address);
+        self.parts.admin.change_until(change, deadline).await.map(drop)
     }
 
     /// Makes a learner a voter, if its log is close to the leader's.
@@ -584,12 +583,7 @@ impl Replica {
     /// # Errors
     /// [`AdminError`].
     pub async fn promote(&self, node_id: u64, deadline: Instant) -> Result<(), AdminError> {
-        let change = pb::MembershipChange {
-            kind: Kind::Promote.into(),
-            node_id,
-            ..Default::default()
-        };
-        self.change(change, deadline).await.map(|_| ())
+        self.change(Kind::Promote, node_id, deadline).await.map(drop)
     }
 
     /// Checks whether the cluster can do without a member, as this node sees it.
@@ -605,12 +599,7 @@ impl Replica {
     /// # Errors
     /// [`AdminError`].
     pub async fn remove(&self, node_id: u64, deadline: Instant) -> Result<(), AdminError> {
-        let change = pb::MembershipChange {
-            kind: Kind::Remove.into(),
-            node_id,
-            ..Default::default()
-        };
-        self.change(change, deadline).await.map(|_| ())
+        self.change(Kind::Remove, node_id, deadline).await.map(drop)
     }
 
     /// Raises the cluster's feature level to the newest one that a member supports, if all members
@@ -620,11 +609,7 @@ impl Replica {
     /// [`AdminError`]. [`AdminError::Refused`] contains a member that does not support the level,
     /// or does not respond.
     pub async fn upgrade(&self, deadline: Instant) -> Result<FeatureLevel, AdminError> {
-        let change = pb::MembershipChange {
-            kind: Kind::RaiseFeatureLevel.into(),
-            ..Default::default()
-        };
-        let level = self.change(change, deadline).await?;
+        let level = self.change(Kind::RaiseFeatureLevel, 0, deadline).await?;
         Ok(FeatureLevel::from_number(
             u32::try_from(level).unwrap_or(u32::MAX),
         ))
@@ -636,11 +621,6 @@ impl Replica {
     /// # Errors
     /// [`AdminError`].
     pub async fn transfer_leader(&self, to: Option<u64>, deadline: Instant) -> Result<u64, AdminError> {
-        let change = pb::MembershipChange {
-            kind: Kind::TransferLeader.into(),
-            node_id: to.unwrap_or(0),
-            ..Default::default()
-        };
-        self.change(change, deadline).await
+        self.change(Kind::TransferLeader, to.unwrap_or(0), deadline).await
     }
 }

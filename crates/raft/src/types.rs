@@ -62,8 +62,9 @@ pub struct Answers {
     pub revision: u64,
 }
 
-/// A member of the cluster, as in the membership.
+/// A member of the cluster. Its JSON is a part of the stored format: see `storage::formats`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Member {
     /// Address for other nodes, `host:port`.
     pub peer_address: String,

@@ -180,11 +180,7 @@ impl Acceptor {
     }
 
     fn warn_of_eviction(&mut self) {
-        if self
-            .last_eviction_warning
-            .is_none_or(|at| at.elapsed() >= EVICTION_WARNING_INTERVAL)
-        {
-            self.last_eviction_warning = Some(Instant::now());
+        if is_due(&mut self.last_eviction_warning, EVICTION_WARNING_INTERVAL) {
             let limit = self.limit.max();
             tracing::warn!(
                 limit,
@@ -195,13 +191,15 @@ impl Acceptor {
     }
 
     fn warn_of_limit(&mut self, from: SocketAddr) {
-        if self
-            .last_warning
-            .is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
-        {
-            self.last_warning = Some(Instant::now());
+        if is_due(&mut self.last_warning, WARNING_INTERVAL) {
             let limit = self.limit.max();
             tracing::warn!(%from, limit, "rejecting client connections: {}", self.limit.cause());
         }
     }
+}
+
+/// Sets `last` to now and returns true, unless that was done within `interval`.
+fn is_due(last: &mut Option<Instant>, interval: Duration) -> bool {
+    let is_due = last.is_none_or(|at| at.elapsed() >= interval);
+    is_due.then(|| *last = Some(Instant::now())).is_some()
 }

@@ -89,15 +89,7 @@ impl Feed {
     /// Marks all streams because clients must report more or less often. Up to [`CHEAP_STREAMS`]
     /// streams get the view at once. If there are more, they get it with their heartbeats.
     pub(crate) fn mark_reporting(&mut self, streams: &mut HashMap<StreamId, Watcher>) {
-        let is_few = self.streams.len() <= CHEAP_STREAMS;
-        self.mark(
-            streams,
-            if is_few {
-                Deliver::Now
-            } else {
-                Deliver::WithHeartbeat
-            },
-        );
+        self.mark(streams, Deliver::now_if(self.streams.len() <= CHEAP_STREAMS));
     }
 
     /// Marks the streams because an adaptive circuit [admits](crate::admitted) more or fewer calls.
@@ -115,10 +107,7 @@ impl Feed {
         let can_wait = self.streams.len() > CHEAP_STREAMS && admitted.only_reduces_probe_traffic(told);
         self.mark_each(streams, |_, watcher| {
             let stays = || told.exempts(&watcher.sessions) == admitted.exempts(&watcher.sessions);
-            Some(match can_wait && stays() {
-                true => Deliver::WithHeartbeat,
-                false => Deliver::Now,
-            })
+            Some(Deliver::now_if(!(can_wait && stays())))
         });
     }
 
@@ -149,11 +138,7 @@ impl Feed {
         streams: &mut HashMap<StreamId, Watcher>,
         suspended: &HashSet<u128>,
     ) {
-        let unknown = if self.is_large {
-            Deliver::WithHeartbeat
-        } else {
-            Deliver::Now
-        };
+        let unknown = Deliver::now_if(!self.is_large);
         self.mark_each(streams, |_, watcher| match watcher.sessions.as_slice() {
             [] => Some(unknown),
             sessions => sessions

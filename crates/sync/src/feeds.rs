@@ -321,7 +321,10 @@ impl Feeds {
                 told.clone()
             };
             if admitted != told {
-                set_admitted(&mut self.shedding, &name, admitted.clone());
+                match admitted == Admitted::ALL {
+                    true => self.shedding.remove(&name),
+                    false => self.shedding.insert(name.clone(), admitted.clone()),
+                };
             }
             // In a large cluster, the stray failures of all nodes would end most aligned delays.
             let stray_failures = u32::from(self.shares.spread > 1.0);
@@ -801,14 +804,6 @@ fn on_new_load(
 fn raises_share(replica: &impl LocalState, name: &CircuitName) -> Option<bool> {
     let since = replica.read(|machine| machine.waits_since(name))?;
     Some(since.ms_until(replica.now()) >= RAISE_SHARE_AFTER_MS)
-}
-
-fn set_admitted(shedding: &mut HashMap<CircuitName, Admitted>, name: &CircuitName, admitted: Admitted) {
-    if admitted != Admitted::ALL {
-        shedding.insert(name.clone(), admitted);
-    } else {
-        shedding.remove(name);
-    }
 }
 
 fn is_registered(replica: &impl LocalState, name: &CircuitName) -> bool {

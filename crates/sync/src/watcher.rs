@@ -21,6 +21,12 @@ pub(crate) enum Deliver {
     WithHeartbeat,
 }
 
+impl Deliver {
+    pub(crate) fn now_if(is_urgent: bool) -> Self {
+        if is_urgent { Self::Now } else { Self::WithHeartbeat }
+    }
+}
+
 /// One circuit that a stream watches. A node has millions of these values, so the type is small.
 #[derive(Debug)]
 pub(crate) struct Watched {

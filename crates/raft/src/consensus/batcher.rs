@@ -33,14 +33,6 @@ use brama_core::access::TokenId;
 
 /// Requests that may wait on the leader.
 const MAX_WAITING: usize = 16 * 1024;
-/// Entries that are replicated at the same time. More entries would be smaller, and their cost on
-/// three nodes is higher than that of an idle disk. (With 64 clients, a second entry raises the
-/// processor time per command by a sixth, and p99 by half.)
-const MAX_IN_FLIGHT: usize = 1;
-const _: () = assert!(
-    MAX_IN_FLIGHT == 1,
-    "`TokenCheck` needs all earlier entries applied"
-);
 /// Commands in one entry.
 const MAX_COMMANDS: u64 = 4096;
 /// An entry with more bytes of commands is proposed.
@@ -145,31 +137,12 @@ impl Batcher {
         self.requests.max_capacity() - self.requests.capacity()
     }
 
-    /// Queues commands that this node encoded, and returns a receiver for their results.
+    /// Queues commands, and returns a receiver for their results. Those that wait until `deadline`
+    /// are dropped.
     ///
     /// # Errors
     /// [`ProposeError::Overloaded`] when too many requests wait.
     pub(crate) fn submit(
-        &self,
-        commands: Vec<EncodedCommand>,
-    ) -> Result<oneshot::Receiver<Vec<ProposeResult>>, ProposeError> {
-        self.queue(commands, None)
-    }
-
-    /// [`Batcher::submit`] for commands that another node encoded. Unreadable ones are rejected,
-    /// and those that wait until `deadline` are dropped.
-    ///
-    /// # Errors
-    /// As [`Batcher::submit`].
-    pub(crate) fn submit_forwarded(
-        &self,
-        commands: Vec<EncodedCommand>,
-        deadline: Option<Instant>,
-    ) -> Result<oneshot::Receiver<Vec<ProposeResult>>, ProposeError> {
-        self.queue(commands, deadline)
-    }
-
-    fn queue(
         &self,
         commands: Vec<EncodedCommand>,
         deadline: Option<Instant>,
@@ -264,11 +237,15 @@ impl BatcherTask {
                     last_entry = Instant::now();
                 }
             }
+            // One entry is replicated at a time, because `TokenCheck` needs all earlier ones
+            // applied. More would also be smaller, and cost more than an idle disk: with 64
+            // clients, a second entry raises the CPU time per command by a sixth, and p99 by half.
+            //
             // Without capacity in the log, openraft would wait, and with it the heartbeats. So
             // commands wait here. If the disk is full, that may take long, and they are rejected.
             let has_capacity = self.log.has_capacity();
             let is_full = !has_capacity && self.log.full_since().is_some();
-            let can_propose = in_flight.len() < MAX_IN_FLIGHT && has_capacity;
+            let can_propose = in_flight.is_empty() && has_capacity;
             let rejects = is_full || term.is_none();
             let is_delayed = can_propose && !rejects && delay.is_active();
             let next_clock_entry = last_entry + CLOCK_ENTRY_EVERY;
@@ -292,18 +269,12 @@ impl BatcherTask {
                 () = self.log.wait_for_capacity(), if !has_capacity => continue,
                 () = tokio::time::sleep_until(next_clock_entry), if term.is_some() && can_propose => None,
             };
-            let Some(term) = term else {
+            let Some(term) = term.filter(|_| !is_full) else {
                 if let Some(request) = first {
-                    request.reject(&ProposeError::NoLeader);
+                    request.reject(&term.map_or(ProposeError::NoLeader, |_| ProposeError::NoRoom));
                 }
                 continue;
             };
-            if is_full {
-                if let Some(request) = first {
-                    request.reject(&ProposeError::NoRoom);
-                }
-                continue;
-            }
             delay.cancel();
             last_entry = Instant::now();
             if first.is_none() && self.state.read(|machine| machine.next_due()).is_none() {
@@ -407,12 +378,8 @@ impl BatcherTask {
                 }
                 // Rejected before it was appended.
                 Ok(Err(ClientWriteError::ForwardToLeader(_))) => ProposeError::NoLeader,
-                Ok(Err(error)) => ProposeError::Unknown {
-                    cause: error.to_string(),
-                },
-                Err(_) => ProposeError::Unknown {
-                    cause: "consensus stopped on the leader".into(),
-                },
+                Ok(Err(error)) => ProposeError::unknown(&error.to_string()),
+                Err(_) => ProposeError::unknown("consensus stopped on the leader"),
             };
             for reply in replies {
                 reply.fail(&failure);

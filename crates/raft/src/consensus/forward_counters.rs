@@ -32,14 +32,12 @@ impl ForwardCounters {
 
     /// Request, result and count of all combinations.
     pub(crate) fn read(&self) -> Vec<(&'static str, &'static str, u64)> {
-        let of = |(request, results): (&'static str, &[AtomicU64; RESULTS.len()])| {
-            let counts = results.iter().map(|count| count.load(Relaxed));
+        let rows = REQUESTS.into_iter().zip(&self.counts);
+        let cells = rows.flat_map(|(request, counts)| {
             let named = RESULTS.into_iter().zip(counts);
-            named
-                .map(|(result, count)| (request, result, count))
-                .collect::<Vec<_>>()
-        };
-        REQUESTS.into_iter().zip(&self.counts).flat_map(of).collect()
+            named.map(move |(result, count)| (request, result, count.load(Relaxed)))
+        });
+        cells.collect()
     }
 }
 

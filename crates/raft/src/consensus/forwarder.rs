@@ -120,20 +120,16 @@ impl Forwarder {
     }
 
     pub(crate) async fn read_index(&self) -> Result<u64, ForwardError> {
-        let (reply, result) = oneshot::channel();
-        self.send(Request::ReadIndex(reply), result).await
+        self.send(Request::ReadIndex).await
     }
 
     pub(crate) async fn membership(&self, change: pb::MembershipChange) -> Result<u64, ForwardError> {
-        let (reply, result) = oneshot::channel();
-        self.send(Request::Membership(change, reply), result).await
+        self.send(|reply| Request::Membership(change, reply)).await
     }
 
-    async fn send(
-        &self,
-        request: Request,
-        result: oneshot::Receiver<Result<u64, ForwardError>>,
-    ) -> Result<u64, ForwardError> {
+    async fn send(&self, request: impl FnOnce(Reply<u64>) -> Request) -> Result<u64, ForwardError> {
+        let (reply, result) = oneshot::channel();
+        let request = request(reply);
         self.requests
             .try_send(request)
             .map_err(|_| ForwardError::NotLeader)?;

@@ -51,7 +51,7 @@ impl LeadershipTransfer {
                 "node {id} is no voter, so it cannot lead"
             ))),
             Some(id) => {
-                self.check_successor(&voters, id).await?;
+                self.check_successor(id).await?;
                 match self.transfer_to_one_of(vec![id]).await? {
                     leader if leader == id => Ok(id),
                     other => Err(AdminError::Refused(format!(
@@ -60,7 +60,7 @@ impl LeadershipTransfer {
                 }
             }
             None => {
-                let ranks = self.disk_ranks(&voters, None).await;
+                let ranks = self.disk_ranks(&voters).await;
                 let mut candidates = self.others_by_progress(&voters);
                 // Voters that do not respond come last.
                 candidates.sort_by_key(|id| ranks.get(id).copied().unwrap_or(u32::MAX));
@@ -73,7 +73,7 @@ impl LeadershipTransfer {
     /// no such voter, or if this node no longer leads.
     pub(crate) async fn transfer_to_healthier(&self, own_rank: u32) -> Option<Result<u64, AdminError>> {
         let voters = self.voters();
-        let ranks = self.disk_ranks(&voters, None).await;
+        let ranks = self.disk_ranks(&voters).await;
         let mut candidates = self.others_by_progress(&voters);
         candidates.retain(|id| ranks.get(id).is_some_and(|rank| *rank < own_rank));
         candidates.sort_by_key(|id| ranks.get(id).copied());
@@ -83,13 +83,11 @@ impl LeadershipTransfer {
         Some(self.transfer_to_one_of(candidates).await)
     }
 
-    /// The disk rank of these voters, or of `only` one, without this node. A voter that does not
-    /// respond in time is missing.
-    pub(crate) async fn disk_ranks(&self, voters: &BTreeSet<u64>, only: Option<u64>) -> BTreeMap<u64, u32> {
+    /// The disk ranks of these voters, without this node and those that do not respond in time.
+    pub(crate) async fn disk_ranks(&self, voters: &BTreeSet<u64>) -> BTreeMap<u64, u32> {
         let membership = self.state.membership();
-        let others = membership.membership().nodes().filter(|(id, _)| {
-            **id != self.node.id() && voters.contains(*id) && only.is_none_or(|only| only == **id)
-        });
+        let nodes = membership.membership().nodes();
+        let others = nodes.filter(|(id, _)| **id != self.node.id() && voters.contains(*id));
         let timeout = (self.node.options.timing.election_max / 3).clamp(MIN_RANK_TIMEOUT, MAX_RANK_TIMEOUT);
         let requests = others.map(|(id, member)| async move {
             let mut client = self.peers.client(*id, member, ChannelKind::Heartbeat).ok()?;
@@ -107,8 +105,8 @@ impl LeadershipTransfer {
 
     /// Fails if this voter could not lead at once. openraft accepts no writes from the start of a
     /// transfer until there is a new leader.
-    async fn check_successor(&self, voters: &BTreeSet<u64>, id: u64) -> Result<(), AdminError> {
-        let problem = match self.disk_ranks(voters, Some(id)).await.get(&id) {
+    async fn check_successor(&self, id: u64) -> Result<(), AdminError> {
+        let problem = match self.disk_ranks(&BTreeSet::from([id])).await.get(&id) {
             None => "does not respond".to_owned(),
             Some(&FULL_DISK) => "has a full disk".to_owned(),
             Some(_) => match entries_behind(&self.raft, id) {

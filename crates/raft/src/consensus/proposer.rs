@@ -161,7 +161,7 @@ impl Proposer {
     async fn propose_once(&self, commands: Vec<EncodedCommand>, deadline: Instant) -> Vec<ProposeResult> {
         let number = commands.len();
         if self.leader.is_self() {
-            return match self.batcher.submit(commands) {
+            return match self.batcher.submit(commands, None) {
                 Ok(outcomes) => outcomes.await.unwrap_or_else(|_| {
                     let error = ProposeError::unknown("this node is stopping");
                     vec![Err(error); number]

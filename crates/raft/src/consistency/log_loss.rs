@@ -11,7 +11,6 @@
 //! replaced, and entries at the end that were never acknowledged may be lost.
 
 use std::collections::BTreeMap;
-use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
 use brama_proto::internal as pb;
@@ -32,13 +31,9 @@ pub(crate) struct AcknowledgedIndexes {
 impl AcknowledgedIndexes {
     /// A member has the committed log up to `index` on its disk.
     pub(crate) fn record(&self, member: u64, index: u64) {
-        match self.members.lock().entry(member) {
-            Entry::Vacant(new) => drop(new.insert(index)),
-            Entry::Occupied(mut known) => {
-                let newest = index.max(*known.get());
-                known.insert(newest);
-            }
-        }
+        let mut members = self.members.lock();
+        let known = members.entry(member).or_default();
+        *known = index.max(*known);
     }
 
     /// 0 if nothing is known of the member.

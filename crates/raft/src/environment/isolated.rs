@@ -2,28 +2,19 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::thread::JoinHandle;
 
 use hyper_util::rt::TokioIo;
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
 
-use super::{BoxFuture, Environment, Incoming, LogWriter, System};
+use super::{BoxFuture, Environment, Incoming};
 
-/// As [`System`], but it opens no port for nodes, and reaches no other node. Without certificates,
-/// any process that reaches that port can join the cluster, and gets its state.
+/// As [`System`](super::System), but it opens no port for nodes, and reaches no other node. Without
+/// certificates, any process that reaches that port can join the cluster, and gets its state.
 #[derive(Clone, Copy, Debug)]
 pub struct Isolated;
 
 impl Environment for Isolated {
-    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        System.spawn_blocking(work);
-    }
-
-    fn spawn_log_writer(&self, writer: LogWriter) -> io::Result<Option<JoinHandle<()>>> {
-        System.spawn_log_writer(writer)
-    }
-
     fn listen(&self, _: SocketAddr) -> BoxFuture<io::Result<Incoming>> {
         let nobody: Incoming = Box::pin(futures::stream::pending());
         Box::pin(std::future::ready(Ok(nobody)))

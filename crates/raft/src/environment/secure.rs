@@ -3,7 +3,6 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -12,12 +11,12 @@ use tonic::transport::{Channel, Endpoint};
 use brama_tls::{Accepted, NodeTls, Stream};
 
 use super::{
-    BoxFuture, Environment, Incoming, LogWriter, MAX_PORT_DESCRIPTORS, PREFACE_TIMEOUT, PeerStream, System,
-    accept_http2, dns_cache, peer_port,
+    BoxFuture, Environment, Incoming, MAX_PORT_DESCRIPTORS, PREFACE_TIMEOUT, PeerStream, accept_http2,
+    dns_cache, peer_port,
 };
 
-/// As [`System`], but nodes prove with certificates who they are, and their connections are
-/// encrypted.
+/// As [`System`](super::System), but nodes prove with certificates who they are, and their
+/// connections are encrypted.
 #[derive(Clone)]
 pub struct SecureSystem {
     tls: NodeTls,
@@ -41,14 +40,6 @@ impl SecureSystem {
 }
 
 impl Environment for SecureSystem {
-    fn spawn_blocking(&self, work: Box<dyn FnOnce() + Send>) {
-        System.spawn_blocking(work);
-    }
-
-    fn spawn_log_writer(&self, writer: LogWriter) -> io::Result<Option<JoinHandle<()>>> {
-        System.spawn_log_writer(writer)
-    }
-
     fn listen(&self, address: SocketAddr) -> BoxFuture<io::Result<Incoming>> {
         let tls = self.tls.clone();
         Box::pin(peer_port::listen(

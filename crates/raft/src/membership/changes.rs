@@ -27,7 +27,7 @@ use crate::network::handshake::handshake;
 use crate::network::peers::Peers;
 use crate::network::rejection::RejectionReason;
 use crate::storage::state_store::{MembershipStatus, RaftHandle, SharedState};
-use crate::types::{Member, TypeConfig};
+use crate::types::{Incarnation, Member, TypeConfig};
 use brama_core::access::TokenId;
 
 /// How long a promotion waits for the learner to catch up.
@@ -195,16 +195,7 @@ impl ClusterAdmin {
             }
             MembershipStatus::Unknown => {}
         }
-        let client_address = if change.client_address.is_empty() {
-            peer.client_address
-        } else {
-            change.client_address
-        };
-        let member = Member {
-            peer_address: change.peer_address,
-            client_address,
-            incarnation: peer.incarnation,
-        };
+        let member = member_of(change, peer.client_address, peer.incarnation);
         self.raft
             .add_learner(id, member, false)
             .await
@@ -220,22 +211,10 @@ impl ClusterAdmin {
         known: &Member,
         change: pb::MembershipChange,
     ) -> Result<u64, AdminError> {
-        let client_address = if change.client_address.is_empty() {
-            known.client_address.clone()
-        } else {
-            change.client_address
-        };
-        let member = Member {
-            peer_address: change.peer_address,
-            client_address,
-            incarnation: known.incarnation,
-        };
+        let member = member_of(change, known.client_address.clone(), known.incarnation);
         if member != *known {
             let change = ChangeMembers::SetNodes(BTreeMap::from([(id, member)]));
-            self.raft
-                .change_membership(change, true)
-                .await
-                .map_err(admin_error)?;
+            self.change_members(change, true).await?;
         }
         Ok(id)
     }
@@ -254,11 +233,17 @@ impl ClusterAdmin {
         self.wait_until_caught_up(id).await?;
         self.check_token(token).await?;
         let change = ChangeMembers::AddVoterIds(BTreeSet::from([id]));
-        self.raft
-            .change_membership(change, true)
-            .await
-            .map_err(admin_error)?;
-        Ok(id)
+        self.change_members(change, true).await.map(|()| id)
+    }
+
+    /// With `retain`, a voter that loses its vote stays a learner.
+    async fn change_members(
+        &self,
+        change: ChangeMembers<u64, Member>,
+        retain: bool,
+    ) -> Result<(), AdminError> {
+        let changed = self.raft.change_membership(change, retain).await;
+        changed.map(drop).map_err(admin_error)
     }
 
     /// Waits until a learner has nearly all entries of the leader.
@@ -293,11 +278,7 @@ impl ClusterAdmin {
         }
         let change = self.removal(id).await?;
         self.check_token(token).await?;
-        self.raft
-            .change_membership(change, false)
-            .await
-            .map_err(admin_error)?;
-        Ok(id)
+        self.change_members(change, false).await.map(|()| id)
     }
 
     /// The change that removes a member, if the cluster can do without it.
@@ -319,7 +300,7 @@ impl ClusterAdmin {
     /// its leader until the missing voters are back.
     async fn check_remaining(&self, voters: &BTreeSet<u64>, id: u64) -> Result<(), AdminError> {
         let remaining: BTreeSet<u64> = voters.iter().copied().filter(|voter| *voter != id).collect();
-        let responding = self.transfers.disk_ranks(&remaining, None).await;
+        let responding = self.transfers.disk_ranks(&remaining).await;
         let is_down = |voter: &u64| *voter != self.node.id() && !responding.contains_key(voter);
         let down: Vec<String> = remaining
             .iter()
@@ -355,7 +336,7 @@ impl ClusterAdmin {
             ..EncodedCommand::of_leader(command.into())
         };
         let unknown = |cause: String| AdminError::Unknown(cause);
-        let results = match self.batcher.submit(vec![command]) {
+        let results = match self.batcher.submit(vec![command], None) {
             Ok(results) => results
                 .await
                 .map_err(|_| unknown("this node is stopping".into()))?,
@@ -373,6 +354,16 @@ impl ClusterAdmin {
             // Nothing was appended, so the caller may repeat the change.
             Err(_) => Err(AdminError::NoLeader),
         }
+    }
+}
+
+/// The member with the addresses in `change`. `client_address` applies if that has none.
+fn member_of(change: pb::MembershipChange, client_address: String, incarnation: Incarnation) -> Member {
+    let given = Some(change.client_address).filter(|address| !address.is_empty());
+    Member {
+        peer_address: change.peer_address,
+        client_address: given.unwrap_or(client_address),
+        incarnation,
     }
 }
 

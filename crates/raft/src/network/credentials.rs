@@ -22,27 +22,11 @@ const INCARNATION: &str = "brama-incarnation";
 /// Adds the identities to each request to one node.
 #[derive(Clone)]
 pub(crate) struct PeerCredentials {
-    from: u64,
-    to: u64,
-    incarnation: Incarnation,
+    pub(super) from: u64,
+    pub(super) to: u64,
+    pub(super) incarnation: Incarnation,
     /// Set once this node belongs to a cluster.
-    cluster: Arc<Mutex<Option<ClusterId>>>,
-}
-
-impl PeerCredentials {
-    pub(super) fn new(
-        from: u64,
-        to: u64,
-        incarnation: Incarnation,
-        cluster: Arc<Mutex<Option<ClusterId>>>,
-    ) -> Self {
-        Self {
-            from,
-            to,
-            incarnation,
-            cluster,
-        }
-    }
+    pub(super) cluster: Arc<Mutex<Option<ClusterId>>>,
 }
 
 impl Interceptor for PeerCredentials {

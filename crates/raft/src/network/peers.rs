@@ -112,10 +112,11 @@ impl Peers {
         kind: ChannelKind,
     ) -> Result<Client, tonic::transport::Error> {
         let channel = self.channel(self.key(id, member, kind))?;
-        let credentials = PeerCredentials::new(self.me, id, member.incarnation, self.cluster.clone());
-        Ok(PeerClient::with_interceptor(channel, credentials)
-            .max_decoding_message_size(MAX_PEER_MESSAGE_BYTES)
-            .max_encoding_message_size(MAX_PEER_MESSAGE_BYTES))
+        Ok(
+            PeerClient::with_interceptor(channel, self.credentials(id, member))
+                .max_decoding_message_size(MAX_PEER_MESSAGE_BYTES)
+                .max_encoding_message_size(MAX_PEER_MESSAGE_BYTES),
+        )
     }
 
     /// A client for the history of `member`.
@@ -128,9 +129,17 @@ impl Peers {
         member: &Member,
     ) -> Result<PeerHistoryClient, tonic::transport::Error> {
         let channel = self.channel(self.key(id, member, ChannelKind::History))?;
-        let credentials = PeerCredentials::new(self.me, id, member.incarnation, self.cluster.clone());
-        Ok(HistoryClient::with_interceptor(channel, credentials)
-            .max_decoding_message_size(MAX_PEER_MESSAGE_BYTES))
+        let client = HistoryClient::with_interceptor(channel, self.credentials(id, member));
+        Ok(client.max_decoding_message_size(MAX_PEER_MESSAGE_BYTES))
+    }
+
+    fn credentials(&self, to: u64, member: &Member) -> PeerCredentials {
+        PeerCredentials {
+            from: self.me,
+            to,
+            incarnation: member.incarnation,
+            cluster: self.cluster.clone(),
+        }
     }
 
     /// A client of the unknown node at `address`, for `Hello` only.

@@ -62,10 +62,7 @@ impl ForwardedRequests {
                     token: tokens.next().and_then(TokenId::from_wire),
                     needs_decoding: true,
                 });
-                Work::Commands(
-                    number,
-                    self.batcher.submit_forwarded(commands.collect(), deadline),
-                )
+                Work::Commands(number, self.batcher.submit(commands.collect(), deadline))
             }
             Some(Request::ReadIndex(_)) => Work::ReadIndex,
             Some(Request::Membership(change)) => Work::Membership(change),

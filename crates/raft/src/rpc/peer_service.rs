@@ -36,6 +36,7 @@ use crate::status::DiskState;
 use crate::storage::formats;
 use crate::storage::log_store::LogHandle;
 use crate::storage::state_store::{IncomingSnapshot, RaftHandle, Snapshot, SnapshotFileError};
+use crate::storage::threads::Threads;
 use crate::types::{AppendRequest, TypeConfig};
 
 /// Requests of one follower that the leader executes at the same time.
@@ -81,7 +82,13 @@ impl PeerService {
         Ok(())
     }
 
-    async fn vote_request(&self, request: pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
+    async fn vote_request(
+        &self,
+        request: Request<pb::VoteRequest>,
+    ) -> Result<VoteRequest<TypeConfig>, Status> {
+        let peer = self.verifier.verify_peer(&request).await?;
+        let request = request.into_inner();
+        self.check_candidate(peer, &request)?;
         let mut read = VoteRequest::new(
             vote_from_pb(request.vote).map_err(malformed)?,
             request.last_log_id.map(log_id_from_pb),
@@ -93,6 +100,14 @@ impl PeerService {
         }
         Ok(read)
     }
+}
+
+/// Runs a step of receiving a snapshot on a thread that may block.
+async fn on_disk<T: Send + 'static>(
+    threads: &dyn Threads,
+    step: impl FnOnce() -> Result<T, SnapshotFileError> + Send + 'static,
+) -> Result<T, Status> {
+    threads.blocking(step).await.map_err(internal)?.map_err(internal)
 }
 
 fn internal(error: impl std::fmt::Display) -> Status {
@@ -135,9 +150,7 @@ impl Peer for PeerService {
     }
 
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
-        let peer = self.verifier.verify_peer(&request).await?;
-        self.check_candidate(peer, request.get_ref())?;
-        let request = self.vote_request(request.into_inner()).await?;
+        let request = self.vote_request(request).await?;
         let response = self.raft.vote(request).await.map_err(internal)?;
         Ok(Response::new(vote_response(&response)))
     }
@@ -146,9 +159,7 @@ impl Peer for PeerService {
         &self,
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteResponse>, Status> {
-        let peer = self.verifier.verify_peer(&request).await?;
-        self.check_candidate(peer, request.get_ref())?;
-        let request = self.vote_request(request.into_inner()).await?;
+        let request = self.vote_request(request).await?;
         let response = self.raft.pre_vote(request).await.map_err(internal)?;
         Ok(Response::new(vote_response(&response)))
     }
@@ -243,29 +254,17 @@ impl Peer for PeerService {
         // Nothing is read from the connection while a chunk is written to the disk.
         let threads = self.node.options.threads();
         let begin = move || IncomingSnapshot::begin(&folder, head.total_bytes, head.xxh3);
-        let mut incoming = threads
-            .blocking(begin)
-            .await
-            .map_err(internal)?
-            .map_err(internal)?;
+        let mut incoming = on_disk(&*threads, begin).await?;
         while let Some(chunk) = chunks.message().await? {
             let write = move || incoming.write(&chunk.data).map(|()| incoming);
-            incoming = threads
-                .blocking(write)
-                .await
-                .map_err(internal)?
-                .map_err(internal)?;
+            incoming = on_disk(&*threads, write).await?;
         }
         let finish = move || {
             let snapshot = incoming.finish()?;
             let readable = snapshot.check_level();
             Ok::<_, SnapshotFileError>((snapshot, readable))
         };
-        let (snapshot, readable) = threads
-            .blocking(finish)
-            .await
-            .map_err(internal)?
-            .map_err(internal)?;
+        let (snapshot, readable) = on_disk(&*threads, finish).await?;
         if let Err(error) = readable {
             // openraft would treat this as a disk failure.
             self.node

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryFutureExt};
+use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
@@ -42,9 +43,6 @@ use crate::types::{AppendRequest, Member, RpcError, TypeConfig, Vote};
 
 /// Bytes of a snapshot in one message.
 const SNAPSHOT_CHUNK_BYTES: usize = 256 * 1024;
-
-type BoxFuture<'a, T> = openraft::base::BoxFuture<'a, T>;
-type BoxStream<'a, T> = openraft::base::BoxStream<'a, T>;
 
 /// Creates openraft's clients.
 pub(crate) struct Network {
@@ -306,13 +304,8 @@ impl NetVote<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.client(ChannelKind::Heartbeat)?;
-        let response = self
-            .request(
-                self.patience(option.soft_ttl()),
-                client.vote(self.vote_request_to_pb(&request)),
-            )
-            .await;
-        self.vote_result(response)
+        let call = client.vote(self.vote_request_to_pb(&request));
+        self.vote_result(self.request(self.patience(option.soft_ttl()), call).await)
     }
 
     async fn pre_vote(
@@ -321,13 +314,8 @@ impl NetVote<TypeConfig> for Connection {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let mut client = self.client(ChannelKind::Heartbeat)?;
-        let response = self
-            .round_trip(
-                self.patience(option.soft_ttl()),
-                client.pre_vote(self.vote_request_to_pb(&request)),
-            )
-            .await;
-        self.vote_result(response)
+        let call = client.pre_vote(self.vote_request_to_pb(&request));
+        self.vote_result(self.round_trip(self.patience(option.soft_ttl()), call).await)
     }
 }
 
@@ -340,7 +328,10 @@ impl Connection {
         self.peers
             .log
             .reachability(self.id, &self.member, response.as_ref().err());
-        vote_response_from_pb(response?)
+        let response = response?;
+        let vote = vote_from_pb(response.vote).map_err(|error| malformed(&error))?;
+        let last_log_id = response.last_log_id.map(log_id_from_pb);
+        Ok(VoteResponse::new(vote, last_log_id, response.granted))
     }
 
     fn vote_request_to_pb(&self, request: &VoteRequest<TypeConfig>) -> pb::VoteRequest {
@@ -351,15 +342,6 @@ impl Connection {
             callee_acknowledged: self.acknowledged.of(self.id),
         }
     }
-}
-
-fn vote_response_from_pb(response: pb::VoteResponse) -> Result<VoteResponse<TypeConfig>, RpcError> {
-    let vote = vote_from_pb(response.vote).map_err(|error| malformed(&error))?;
-    Ok(VoteResponse::new(
-        vote,
-        response.last_log_id.map(log_id_from_pb),
-        response.granted,
-    ))
 }
 
 impl NetSnapshot<TypeConfig> for Connection {

@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::storage::state_store::SnapshotHead;
-use crate::types::{self, Incarnation, LeaderId, TypeConfig};
+use crate::types::{self, LeaderId, TypeConfig};
 use crate::types::{log_id_from_pair, pair_of_log_id};
 
 /// Why the JSON cannot be read.
@@ -30,15 +30,7 @@ pub(crate) enum FormatError {
 #[serde(deny_unknown_fields)]
 struct Membership {
     configs: Vec<BTreeSet<u64>>,
-    nodes: BTreeMap<u64, Member>,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Member {
-    peer_address: String,
-    client_address: String,
-    incarnation: u128,
+    nodes: BTreeMap<u64, types::Member>,
 }
 
 /// In standard Raft a term has one leader, so the leader's id is the term.
@@ -199,21 +191,9 @@ impl From<Vote> for types::Vote {
 
 impl From<&OpenraftMembership> for Membership {
     fn from(membership: &OpenraftMembership) -> Self {
-        let member = |member: &types::Member| {
-            let types::Member {
-                peer_address,
-                client_address,
-                incarnation,
-            } = member.clone();
-            Member {
-                peer_address,
-                client_address,
-                incarnation: incarnation.0,
-            }
-        };
         Self {
             configs: membership.get_joint_config().clone(),
-            nodes: membership.nodes().map(|(id, node)| (*id, member(node))).collect(),
+            nodes: membership.nodes().map(|(id, node)| (*id, node.clone())).collect(),
         }
     }
 }
@@ -222,14 +202,8 @@ impl TryFrom<Membership> for OpenraftMembership {
     type Error = FormatError;
 
     fn try_from(membership: Membership) -> Result<Self, FormatError> {
-        let member = |member: Member| types::Member {
-            peer_address: member.peer_address,
-            client_address: member.client_address,
-            incarnation: Incarnation(member.incarnation),
-        };
-        let nodes = membership.nodes.into_iter();
-        let nodes: BTreeMap<_, _> = nodes.map(|(id, node)| (id, member(node))).collect();
-        Self::new(membership.configs, nodes).map_err(|error| FormatError::Membership(error.to_string()))
+        Self::new(membership.configs, membership.nodes)
+            .map_err(|error| FormatError::Membership(error.to_string()))
     }
 }
 

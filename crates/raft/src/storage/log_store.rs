@@ -225,7 +225,9 @@ impl LogStore {
 
     /// A reader like those of openraft.
     pub(crate) fn reader(&self) -> LogReader {
-        LogReader::new(self.shared.clone())
+        LogReader {
+            shared: self.shared.clone(),
+        }
     }
 
     fn closed(&self) -> LogError {

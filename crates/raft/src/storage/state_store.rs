@@ -69,7 +69,6 @@ pub(crate) struct StateStore {
     /// Cancelled when the node stops. Snapshots then no longer wait for space on the disk.
     stop: CancellationToken,
     threads: Arc<dyn Threads>,
-    newest: watch::Receiver<Option<(SnapshotMeta, SnapshotFile)>>,
     publish_newest: watch::Sender<Option<(SnapshotMeta, SnapshotFile)>>,
 }
 
@@ -103,7 +102,6 @@ impl StateStore {
         let bytes = current.as_ref().map_or(0, |(_, file)| file.bytes());
         shared.stats.snapshot_bytes.store(bytes, Relaxed);
         shared.publish();
-        let (publish_newest, newest) = watch::channel(None);
         Ok(Self {
             folder,
             shared,
@@ -112,8 +110,7 @@ impl StateStore {
             current,
             stop,
             threads,
-            newest,
-            publish_newest,
+            publish_newest: watch::Sender::new(None),
         })
     }
 
@@ -140,7 +137,7 @@ impl StateStore {
 
     /// The newest snapshot, which may be one that a builder has just finished.
     fn current(&mut self) -> Option<(SnapshotMeta, SnapshotFile)> {
-        if let Some(built) = self.newest.borrow_and_update().clone()
+        if let Some(built) = self.publish_newest.borrow().clone()
             && self
                 .current
                 .as_ref()
@@ -263,7 +260,6 @@ impl RaftStateMachine<TypeConfig> for StateStore {
             stop: self.stop.clone(),
             threads: self.threads.clone(),
             publish_newest: self.publish_newest.clone(),
-            stats: self.shared.stats.clone(),
         }
     }
 

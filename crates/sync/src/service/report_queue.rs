@@ -56,15 +56,14 @@ impl ReportQueue {
     /// report took, without the delay that it got on purpose.
     pub(super) async fn propose(&self, report: Report) -> (Answer, Duration) {
         let answer = match self.enqueue(report) {
-            Ok(answer) => answer.await.map_err(|_| ProposeError::Unknown {
-                cause: "this node is stopping".to_owned(),
-            }),
-            Err(refusal) => Err(refusal),
+            Ok(answer) => answer.await,
+            Err(refusal) => return (Err(refusal), Duration::ZERO),
         };
-        match answer {
-            Ok((answer, due_at)) => (answer, due_at.elapsed()),
-            Err(error) => (Err(error), Duration::ZERO),
-        }
+        let Ok((answer, due_at)) = answer else {
+            let cause = "this node is stopping".to_owned();
+            return (Err(ProposeError::Unknown { cause }), Duration::ZERO);
+        };
+        (answer, due_at.elapsed())
     }
 
     fn enqueue(&self, report: Report) -> Result<oneshot::Receiver<(Answer, Instant)>, ProposeError> {

@@ -140,12 +140,8 @@ impl EntryCache {
         if next >= self.next() {
             return Ok(None);
         }
-        while self
-            .entries
-            .back()
-            .is_some_and(|entry| entry.log_id.index >= next)
-        {
-            self.cache_bytes -= self.entries.pop_back().as_ref().map_or(0, weight);
+        while let Some(entry) = self.entries.pop_back_if(|entry| entry.log_id.index >= next) {
+            self.cache_bytes -= weight(&entry);
         }
         self.last = if next == self.begin { self.purged } else { keep };
         self.durable = self.durable.min(next);
@@ -165,12 +161,8 @@ impl EntryCache {
         self.purged = Some(upto);
         self.last = self.last.max(self.purged);
         self.durable = self.durable.max(self.begin);
-        while self
-            .entries
-            .front()
-            .is_some_and(|entry| entry.log_id.index < self.begin)
-        {
-            self.cache_bytes -= self.entries.pop_front().as_ref().map_or(0, weight);
+        while let Some(entry) = self.entries.pop_front_if(|entry| entry.log_id.index < self.begin) {
+            self.cache_bytes -= weight(&entry);
         }
         true
     }
@@ -181,12 +173,11 @@ impl EntryCache {
             self.durable = self.durable.max(next);
         }
         while self.cache_bytes > self.cache_limit
-            && self
+            && let Some(entry) = self
                 .entries
-                .front()
-                .is_some_and(|entry| entry.log_id.index < self.durable)
+                .pop_front_if(|entry| entry.log_id.index < self.durable)
         {
-            self.cache_bytes -= self.entries.pop_front().as_ref().map_or(0, weight);
+            self.cache_bytes -= weight(&entry);
         }
     }
 

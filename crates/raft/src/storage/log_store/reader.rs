@@ -23,14 +23,10 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Reads entries and the vote. An entry is visible as soon as `append` returns. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct LogReader {
-    shared: Arc<Shared>,
+    pub(super) shared: Arc<Shared>,
 }
 
 impl LogReader {
-    pub(super) fn new(shared: Arc<Shared>) -> Self {
-        Self { shared }
-    }
-
     /// The existing entries of the range, without gaps, up to about `max_bytes`, but at least one.
     async fn read(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<Entry>, LogError> {
         loop {

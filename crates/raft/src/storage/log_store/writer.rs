@@ -162,7 +162,7 @@ impl LogWriter {
 
     /// Responds to all callers of the group.
     pub fn answer(&mut self, group: &mut WriteGroup) {
-        group.answer(&self.cache);
+        answer(std::mem::take(&mut group.writes), &group.outcome, &self.cache);
         self.update_backpressure();
         if group.closes {
             self.reject_rest();
@@ -237,10 +237,7 @@ impl LogWriter {
     /// Responds to requests that arrived after or together with the close.
     fn reject_rest(&mut self) {
         self.queue.close();
-        let mut rest = Vec::new();
-        while let Ok(write) = self.queue.try_recv() {
-            rest.push(write);
-        }
+        let rest = std::iter::from_fn(|| self.queue.try_recv().ok()).collect();
         let closed = LogError::Closed {
             path: self.disk.folder().to_path_buf(),
         };
@@ -335,12 +332,6 @@ pub struct WriteGroup {
     closes: bool,
     /// The first error, if there was one.
     outcome: Result<(), LogError>,
-}
-
-impl WriteGroup {
-    fn answer(&mut self, cache: &Mutex<EntryCache>) {
-        answer(std::mem::take(&mut self.writes), &self.outcome, cache);
-    }
 }
 
 /// Responds to all callers.

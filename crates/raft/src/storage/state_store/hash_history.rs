@@ -17,7 +17,7 @@ impl HashHistory {
     /// Records the hash after the entry at `index`. The history starts again if that does not
     /// follow the newest entry, because the state was restored or replaced by a snapshot.
     pub(crate) fn record(&mut self, index: u64, hash: u64) {
-        if self.hashes.is_empty() || self.newest.checked_add(1) != Some(index) {
+        if self.newest.checked_add(1) != Some(index) {
             self.hashes.clear();
         }
         if self.hashes.len() == KEPT {

@@ -12,7 +12,6 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{SharedState, Snapshot, SnapshotFile, SnapshotFileError, SnapshotHead};
-use crate::stats::StateStats;
 use crate::storage::threads::Threads;
 use crate::types::{SnapshotMeta, TypeConfig};
 
@@ -60,7 +59,6 @@ pub(crate) struct SnapshotBuilder {
     pub(super) stop: CancellationToken,
     pub(super) threads: Arc<dyn Threads>,
     pub(super) publish_newest: watch::Sender<Option<(SnapshotMeta, SnapshotFile)>>,
-    pub(super) stats: Arc<StateStats>,
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
@@ -81,8 +79,8 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
             match written.await.map_err(io::Error::other)? {
                 Ok((meta, file)) => {
                     let (took, bytes) = (started.elapsed(), file.bytes());
-                    self.stats.built.record(took, bytes);
-                    self.stats.snapshot_bytes.store(bytes, Relaxed);
+                    self.shared.stats.built.record(took, bytes);
+                    self.shared.stats.snapshot_bytes.store(bytes, Relaxed);
                     self.apply_stats.building.store(false, Relaxed);
                     tracing::info!(
                         bytes,
