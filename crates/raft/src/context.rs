@@ -1,4 +1,5 @@
-//! What every part of a node needs: its options, its identity, and how it stops.
+//! What every part of a node needs: its options, identity, storage and connections, and how it
+//! stops.
 
 pub(crate) mod introductions;
 
@@ -8,12 +9,23 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use self::introductions::Introductions;
+use crate::cluster_clock::ClusterClock;
+use crate::network::peers::Peers;
 use crate::options::Options;
+use crate::storage::data_dir::DataDirHandle;
+use crate::storage::log_store::LogHandle;
+use crate::storage::state_store::{RaftHandle, SharedState};
 use crate::types::Incarnation;
 
 /// Shared by all parts of a node. What only some of them need is passed to those.
 pub(crate) struct NodeContext {
     pub(crate) options: Options,
+    pub(crate) raft: RaftHandle,
+    pub(crate) log: LogHandle,
+    pub(crate) state: SharedState,
+    pub(crate) data_dir: DataDirHandle,
+    pub(crate) clock: ClusterClock,
+    pub(crate) peers: Peers,
     /// Identifies this node's data directory.
     pub(crate) incarnation: Incarnation,
     /// Whether the data directory had a restored state at the start.
@@ -28,30 +40,11 @@ pub(crate) struct NodeContext {
     pub(crate) introductions: Introductions,
     /// What keeps this node out of a cluster until an operator acts.
     pub(crate) obstacle: Mutex<Option<String>>,
-    failure: watch::Sender<Option<String>>,
+    /// Set only by [`NodeContext::fail`].
+    pub(crate) failure: watch::Sender<Option<String>>,
 }
 
 impl NodeContext {
-    pub(crate) fn new(
-        options: Options,
-        incarnation: Incarnation,
-        is_restored: bool,
-        stop: CancellationToken,
-    ) -> Self {
-        Self {
-            introductions: Introductions::new(&options, is_restored),
-            obstacle: Mutex::default(),
-            options,
-            incarnation,
-            is_restored,
-            process_id: rand::random(),
-            closing: CancellationToken::new(),
-            stop,
-            tasks: TaskTracker::new(),
-            failure: watch::Sender::new(None),
-        }
-    }
-
     /// This node's id.
     pub(crate) fn id(&self) -> u64 {
         self.options.node_id

@@ -25,9 +25,11 @@ pub mod errors;
 // What a replica is started with.
 mod options;
 
-// What all its parts share, and the connections to other nodes.
-mod context;
+// The connections to other nodes.
 mod network;
+
+// What all its parts share.
+mod context;
 
 // Elections, the leader's work, and linearizable reads.
 mod consensus;

@@ -28,7 +28,6 @@ use brama_proto::internal as pb;
 use pb::membership_change::Kind;
 
 use self::supervision::Supervisor;
-use crate::cluster_clock::ClusterClock;
 use crate::consensus::leader::LeaderWatch;
 use crate::consensus::liveness::LastResponse;
 use crate::consensus::proposer::Proposer;
@@ -37,15 +36,11 @@ use crate::consistency::checker::ConsistencyChecker;
 use crate::context::NodeContext;
 use crate::errors::{AdminError, ProposeError, ReadError, StartError};
 use crate::membership::changes::ClusterAdmin;
-use crate::network::peers::Peers;
 use crate::options::Options;
 use crate::rpc::history_service::HistoryHandler;
 use crate::stats::{LeaderStats, NodeStats};
 use crate::status::{Agreement, Applied, ClusterStatus, DiskState, Leadership, MemberStatus, Role};
-use crate::storage::data_dir::DataDirHandle;
-use crate::storage::log_store::LogHandle;
 use crate::storage::log_store::errors::LogError;
-use crate::storage::state_store::{RaftHandle, SharedState};
 use brama_core::access::TokenId;
 
 /// A node's part in the cluster's consensus. Cheap to clone.
@@ -59,12 +54,6 @@ pub struct Replica {
 struct Parts {
     node: Arc<NodeContext>,
     supervisor: Supervisor,
-    data_dir: DataDirHandle,
-    raft: RaftHandle,
-    log: LogHandle,
-    state: SharedState,
-    clock: ClusterClock,
-    peers: Peers,
     quorum: Quorum,
     leader: LeaderWatch,
     /// Kept so that tasks that follow the leadership outlive the task that sets it. If that one
@@ -110,9 +99,9 @@ impl Replica {
         }
         node.closing.cancel();
         node.stop.cancel();
-        parts.log.cancel_waits();
+        node.log.cancel_waits();
         node.tasks.close();
-        if tokio::time::timeout_at(deadline, parts.raft.shutdown())
+        if tokio::time::timeout_at(deadline, node.raft.shutdown())
             .await
             .is_err()
         {
@@ -124,12 +113,12 @@ impl Replica {
         {
             tracing::warn!("some tasks did not stop in time");
         }
-        match tokio::time::timeout_at(deadline, parts.log.close()).await {
+        match tokio::time::timeout_at(deadline, node.log.close()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::error!(%error, "the log was not closed properly"),
             Err(_) => tracing::warn!("the log was not closed in time"),
         }
-        parts.data_dir.close();
+        node.data_dir.close();
     }
 
     /// Completes when this node has failed for good, for example because of its disk, its identity
@@ -368,7 +357,7 @@ impl Replica {
         what: impl Fn() -> String,
     ) -> Result<(), ReadError> {
         let closing = &self.parts.node.closing;
-        let mut applied = self.parts.state.applied();
+        let mut applied = self.parts.node.state.applied();
         if is_reached(&applied.borrow_and_update()) && !closing.is_cancelled() {
             return Ok(());
         }
@@ -385,12 +374,12 @@ impl Replica {
 
     /// Reads the local state. `read` must be short, because no entry is applied meanwhile.
     pub fn read<T>(&self, read: impl FnOnce(&Machine) -> T) -> T {
-        self.parts.state.read(read)
+        self.parts.node.state.read(read)
     }
 
     /// Changes after each batch of applied entries.
     pub fn applied(&self) -> watch::Receiver<Applied> {
-        self.parts.state.applied()
+        self.parts.node.state.applied()
     }
 
     /// Changes when this node becomes leader, or stops leading.
@@ -400,12 +389,12 @@ impl Replica {
 
     /// This node's estimate of cluster time.
     pub fn now(&self) -> ClusterTime {
-        self.parts.clock.now()
+        self.parts.node.clock.now()
     }
 
     /// Time until cluster time `at`, by this node's clock. Zero if it has passed.
     pub fn until(&self, at: ClusterTime) -> Duration {
-        at.since(self.parts.clock.now())
+        at.since(self.parts.node.clock.now())
     }
 
     /// The state of this node's disk. Updated several times a second.
@@ -420,7 +409,7 @@ impl Replica {
 
     /// The cluster's id. `None` until this node belongs to one.
     pub fn cluster_id(&self) -> Option<ClusterId> {
-        self.parts.peers.cluster()
+        self.parts.node.peers.cluster()
     }
 
     /// What this node knows of the cluster.
@@ -428,7 +417,7 @@ impl Replica {
         let timeout = self.parts.node.options.timing.election_max;
         let silences: BTreeMap<u64, Duration> = self.peer_silence().into_iter().collect();
         let away_for = |id: &u64| silences.get(id).copied().filter(|silence| *silence > timeout);
-        let metrics = self.parts.raft.metrics();
+        let metrics = self.parts.node.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let voters: Vec<u64> = membership.voter_ids().collect();
@@ -446,7 +435,7 @@ impl Replica {
                 }),
             })
             .collect();
-        let vote = self.parts.log.vote();
+        let vote = self.parts.node.log.vote();
         let (voted_term, voted_for) =
             vote.map_or((0, 0), |vote| (vote.leader_id.term, vote.leader_id.voted_for));
         let vote_won = vote.is_some_and(|vote| vote.committed);
@@ -462,7 +451,7 @@ impl Replica {
             has_quorum: self.has_quorum(),
             last_log_index: metrics.last_log_index.unwrap_or(0),
             committed_index: metrics.local_committed.index().unwrap_or(0),
-            applied_index: self.parts.state.applied().borrow().index,
+            applied_index: self.parts.node.state.applied().borrow().index,
             snapshot_index: metrics.snapshot.index().unwrap_or(0),
             purged_index: metrics.purged.index().unwrap_or(0),
             voted_term,
@@ -483,14 +472,14 @@ impl Replica {
     /// # Errors
     /// Why it cannot.
     pub fn log_is_writable(&self) -> Result<(), LogError> {
-        self.parts.log.check()
+        self.parts.node.log.check()
     }
 
     /// The statistics of this node, for metrics. Cheap: some hundred atomic loads, and no lock that
     /// delays entries.
     pub fn stats(&self) -> NodeStats {
-        let parts = &self.parts;
-        let (log, state, leader) = (parts.log.stats(), parts.state.stats(), &parts.leader_stats);
+        let (parts, node) = (&self.parts, &self.parts.node);
+        let (log, state, leader) = (node.log.stats(), node.state.stats(), &parts.leader_stats);
         NodeStats {
             flush_micros: log.histograms().micros.read(),
             flush_entries: log.histograms().entries.read(),
@@ -518,7 +507,7 @@ impl Replica {
     fn peer_silence(&self) -> Vec<(u64, Duration)> {
         use openraft::Instant as _;
         let leading_for = self.parts.leader_stats.leading_for();
-        let metrics = self.parts.raft.metrics();
+        let metrics = self.parts.node.raft.metrics();
         let metrics = metrics.borrow_watched();
         let heartbeat = metrics.heartbeat.iter().flatten();
         heartbeat
@@ -532,7 +521,7 @@ impl Replica {
 
     /// The newest applied log index, and the rolling hash of the state after it.
     pub fn state_hash(&self) -> (u64, u64) {
-        self.parts.state.hash()
+        self.parts.node.state.hash()
     }
 
     /// The results of comparing this node's state with those of the other members.
@@ -542,7 +531,7 @@ impl Replica {
 
     /// Whether a node is a member, in the local state.
     pub fn is_member(&self, node_id: u64) -> bool {
-        self.parts.state.is_member(node_id)
+        self.parts.node.state.is_member(node_id)
     }
 
     async fn change(&self, kind: Kind, node_id: u64, deadline: Instant) -> Result<u64, AdminError> {

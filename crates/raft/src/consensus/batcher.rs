@@ -6,6 +6,7 @@
 //!
 //! [`commit_delay`](super::commit_delay) can delay an entry to fill it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,7 +16,6 @@ use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
 use brama_core::command::reply::{Answer, Refusal};
 use brama_core::format::codec::{self, BatchBuilder};
@@ -23,11 +23,9 @@ use brama_core::{ClusterTime, Command, Machine};
 
 use super::commit_delay::{CommitDelay, QueuedCommands};
 use super::token_check::TokenCheck;
-use crate::cluster_clock::ClusterClock;
+use crate::context::NodeContext;
 use crate::errors::ProposeError;
 use crate::status::{Applied, Leadership};
-use crate::storage::log_store::LogHandle;
-use crate::storage::state_store::{RaftHandle, SharedState};
 use crate::types::{Answers, Payload};
 use brama_core::access::TokenId;
 
@@ -209,12 +207,8 @@ impl BatchQueues {
 /// Proposes waiting commands until the node stops. Rejects them while the node does not lead.
 pub(crate) struct BatcherTask {
     pub(crate) queues: BatchQueues,
-    pub(crate) raft: RaftHandle,
-    pub(crate) log: LogHandle,
-    pub(crate) clock: ClusterClock,
-    pub(crate) state: SharedState,
     pub(crate) leadership: watch::Receiver<Leadership>,
-    pub(crate) stop: CancellationToken,
+    pub(crate) node: Arc<NodeContext>,
 }
 
 impl BatcherTask {
@@ -243,15 +237,15 @@ impl BatcherTask {
             //
             // Without capacity in the log, openraft would wait, and with it the heartbeats. So
             // commands wait here. If the disk is full, that may take long, and they are rejected.
-            let has_capacity = self.log.has_capacity();
-            let is_full = !has_capacity && self.log.full_since().is_some();
+            let has_capacity = self.node.log.has_capacity();
+            let is_full = !has_capacity && self.node.log.full_since().is_some();
             let can_propose = in_flight.is_empty() && has_capacity;
             let rejects = is_full || term.is_none();
             let is_delayed = can_propose && !rejects && delay.is_active();
             let next_clock_entry = last_entry + CLOCK_ENTRY_EVERY;
             let first = tokio::select! {
                 biased;
-                () = self.stop.cancelled() => break,
+                () = self.node.stop.cancelled() => break,
                 Some(commands) = in_flight.next(), if !in_flight.is_empty() => {
                     delay.on_replied(commands, Instant::now());
                     continue;
@@ -266,7 +260,7 @@ impl BatcherTask {
                     self.queues.queued.remove(request.commands.len());
                     Some(request)
                 }
-                () = self.log.wait_for_capacity(), if !has_capacity => continue,
+                () = self.node.log.wait_for_capacity(), if !has_capacity => continue,
                 () = tokio::time::sleep_until(next_clock_entry), if term.is_some() && can_propose => None,
             };
             let Some(term) = term.filter(|_| !is_full) else {
@@ -277,7 +271,7 @@ impl BatcherTask {
             };
             delay.cancel();
             last_entry = Instant::now();
-            if first.is_none() && self.state.read(|machine| machine.next_due()).is_none() {
+            if first.is_none() && self.node.state.read(|machine| machine.next_due()).is_none() {
                 continue;
             }
             // Lets tasks that are just receiving commands add them to this entry.
@@ -299,9 +293,10 @@ impl BatcherTask {
     /// A new entry. After a stall, it records that first, so that no command takes the stall for
     /// silence of the clients.
     fn begin_entry(&self, is_new_leader: bool) -> (BatchBuilder, Vec<PendingReply>) {
-        let (level, now) = (self.state.feature_level(), self.clock.now());
+        let state = &self.node.state;
+        let (level, now) = (state.feature_level(), self.node.clock.now());
         let mut builder = BatchBuilder::new(level);
-        let resumption = self.state.read(|machine| machine.resumption(now, is_new_leader));
+        let resumption = state.read(|machine| machine.resumption(now, is_new_leader));
         let is_added =
             resumption.is_some_and(|command| builder.push(&codec::encode_command(level, &command)).is_ok());
         // Nobody waits for its answer.
@@ -318,8 +313,8 @@ impl BatcherTask {
         tokens: &mut TokenCheck,
     ) -> (BatchBuilder, Vec<PendingReply>) {
         // No entry is in flight, and a leader has applied those of earlier terms.
-        tokens.begin_entry(self.state.read(Machine::tokens));
-        let now = self.clock.now();
+        tokens.begin_entry(self.node.state.read(Machine::tokens));
+        let now = self.node.clock.now();
         let (mut builder, mut replies) = self.begin_entry(false);
         let mut next = first;
         while let Some(request) = next {
@@ -350,10 +345,11 @@ impl BatcherTask {
         replies: Vec<PendingReply>,
     ) -> Option<impl Future<Output = usize> + use<>> {
         let commands = usize::try_from(builder.len()).unwrap_or(usize::MAX);
-        let payload = Payload(Bytes::from(builder.finish(self.clock.stamp(), rand::random())));
+        let NodeContext { raft, clock, .. } = &*self.node;
+        let payload = Payload(Bytes::from(builder.finish(clock.stamp(), rand::random())));
         let (responder, outcome) = ProgressResponder::complete_only();
         // In a later term, the log may have revocations that the tokens were not checked against.
-        let write = self.raft.write(payload).with_leader(term).responder(responder);
+        let write = raft.write(payload).with_leader(term).responder(responder);
         if write.await.is_err() {
             for reply in replies {
                 reply.fail(&ProposeError::Stopping);

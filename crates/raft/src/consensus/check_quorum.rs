@@ -11,7 +11,6 @@ use openraft::vote::RaftLeaderId as _;
 use tokio::time::Instant;
 
 use crate::context::NodeContext;
-use crate::storage::state_store::RaftHandle;
 use crate::types::{LeaderId, Vote};
 
 /// How often a node without a majority checks its state, if no metric changes earlier.
@@ -51,9 +50,9 @@ impl QuorumLoss {
 /// in a new term at any time, and it ends the current one. A vote for itself would make openraft
 /// treat the node as a candidate that continues to replicate. openraft rejects the vote while the
 /// lease lasts.
-pub(crate) async fn step_down(node: &NodeContext, raft: &RaftHandle) -> bool {
+pub(crate) async fn step_down(node: &NodeContext) -> bool {
     let (vote, last_log_id) = {
-        let (metrics, data) = (raft.metrics(), raft.data_metrics());
+        let (metrics, data) = (node.raft.metrics(), node.raft.data_metrics());
         let metrics = metrics.borrow_watched();
         let matched = |id: &u64| metrics.replication.as_ref().and_then(|all| *all.get(id)?);
         let voters = metrics.membership_config.membership().voter_ids();
@@ -67,7 +66,7 @@ pub(crate) async fn step_down(node: &NodeContext, raft: &RaftHandle) -> bool {
         };
         (vote, data.borrow_watched().last_log)
     };
-    let request = raft.vote(VoteRequest::new(vote, last_log_id));
+    let request = node.raft.vote(VoteRequest::new(vote, last_log_id));
     // The vote is written to the disk, which may not respond.
     let request = tokio::time::timeout(node.options.timing.election_max, request);
     let granted = match node.stop.run_until_cancelled(request).await {

@@ -1,14 +1,14 @@
 //! Lets a cluster tell how long it was down as a whole. For that, each node stores the difference
 //! between cluster time and its own wall clock: see [`cluster_clock`](crate::cluster_clock).
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
 
-use crate::cluster_clock::ClusterClock;
 use crate::consensus::leader::LeaderWatch;
-use crate::storage::data_dir::{DataDir, DataDirError, DataDirHandle, WriteError};
+use crate::context::NodeContext;
+use crate::storage::data_dir::{DataDir, DataDirError, WriteError};
 
 /// The time between two checks after a change of the leader, which can set the cluster time. It is
 /// short, so that a cluster that fails again soon after a restart does not end openings early.
@@ -33,19 +33,14 @@ pub(crate) fn stored_us(data_dir: &DataDir) -> Result<i64, DataDirError> {
 }
 
 /// Keeps the stored value up to date until the node stops.
-pub(crate) async fn run(
-    clock: ClusterClock,
-    data_dir: DataDirHandle,
-    leader: LeaderWatch,
-    stop: CancellationToken,
-) {
+pub(crate) async fn run(node: Arc<NodeContext>, leader: LeaderWatch) {
     let mut stored: Option<i64> = None;
     let mut has_failed = false;
     let mut pause = CHECK_EVERY;
     let (mut leader, mut settles_at) = (leader.subscribe(), Instant::now() + SETTLE_TIME);
     loop {
         tokio::select! {
-            () = stop.cancelled() => return,
+            () = node.stop.cancelled() => return,
             Ok(()) = leader.changed() => settles_at = Instant::now() + SETTLE_TIME,
             () = tokio::time::sleep(pause) => {}
         }
@@ -55,14 +50,16 @@ pub(crate) async fn run(
         } else {
             CHECK_EVERY
         };
-        let Some(ahead) = clock.ahead_of_wall_us() else {
+        let Some(ahead) = node.clock.ahead_of_wall_us() else {
             continue;
         };
         if stored.is_some_and(|stored| stored.abs_diff(ahead) <= TOLERANCE_US.unsigned_abs()) {
             continue;
         }
         pause = PAUSE_AFTER_WRITE;
-        let write = data_dir.write(move |data_dir| data_dir.note_ahead_of_wall_us(ahead));
+        let write = node
+            .data_dir
+            .write(move |data_dir| data_dir.note_ahead_of_wall_us(ahead));
         match write.await {
             Ok(()) => {
                 stored = Some(ahead);

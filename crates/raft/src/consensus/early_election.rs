@@ -24,8 +24,7 @@ use super::leader::LeaderWatch;
 use crate::context::NodeContext;
 use crate::environment::inbound::InboundConnections;
 use crate::network::convert::{log_id_from_pb, log_id_to_pb, vote_from_pb, vote_to_pb};
-use crate::network::peers::{ChannelKind, Peers, RECONNECT_PAUSE};
-use crate::storage::state_store::RaftHandle;
+use crate::network::peers::{ChannelKind, RECONNECT_PAUSE};
 use crate::types::{LogId, Member, StoredMembership, Vote};
 
 /// Round trips until a new connection has carried a request: for TCP, for TLS, and for the request.
@@ -42,8 +41,6 @@ const ASK_PAUSE: Duration = Duration::from_millis(10);
 /// Watches the leader, and tells other voters what it sees.
 pub(crate) struct EarlyElection {
     pub(crate) node: Arc<NodeContext>,
-    pub(crate) raft: RaftHandle,
-    pub(crate) peers: Peers,
     pub(crate) leader: LeaderWatch,
     pub(crate) inbound: InboundConnections,
     /// The leader that this node takes for gone.
@@ -77,6 +74,7 @@ impl EarlyElection {
         // openraft's `with_raft_state` logs an error if its caller has stopped waiting.
         let (sender, receiver) = oneshot::channel();
         let asked = self
+            .node
             .raft
             .external_request(|state| _ = sender.send(*state.vote_ref()));
         asked.await.ok()?;
@@ -91,8 +89,8 @@ impl EarlyElection {
         Some(View {
             vote,
             leader_is_gone: vote.committed && is_gone,
-            last_log_id: self.raft.data_metrics().borrow_watched().last_log,
-            may_lead: self.raft.runtime_config().is_elect_enabled() && !self.node.rejects_requests(),
+            last_log_id: self.node.raft.data_metrics().borrow_watched().last_log,
+            may_lead: self.node.raft.runtime_config().is_elect_enabled() && !self.node.rejects_requests(),
         })
     }
 
@@ -156,7 +154,7 @@ impl EarlyElection {
             .nodes()
             .filter(|(id, _)| voters.contains(*id) && ![me, leader].contains(*id));
         let requests = others.map(|(id, member)| async move {
-            let mut client = self.peers.client(*id, member, ChannelKind::Heartbeat).ok()?;
+            let mut client = self.node.peers.client(*id, member, ChannelKind::Heartbeat).ok()?;
             let response = timeout(patience, client.leader_view(pb::LeaderViewRequest {}));
             Some((*id, View::from_pb(response.await.ok()?.ok()?.into_inner())?))
         });
@@ -175,11 +173,11 @@ impl EarlyElection {
         );
         // Does nothing if this node has voted again meanwhile.
         let transfer = TransferLeaderRequest::new(own.vote, me, None);
-        matches!(self.raft.handle_transfer_leader(transfer).await, Ok(Ok(())))
+        matches!(self.node.raft.handle_transfer_leader(transfer).await, Ok(Ok(())))
     }
 
     async fn probe(&self, id: u64, member: &Member) -> Probe {
-        let Ok(mut client) = self.peers.client(id, member, ChannelKind::Heartbeat) else {
+        let Ok(mut client) = self.node.peers.client(id, member, ChannelKind::Heartbeat) else {
             return Probe::Failed;
         };
         let patience = self.node.options.timing.election_max;
@@ -192,7 +190,7 @@ impl EarlyElection {
 
     /// The newest membership in the log. It decides elections, even before it is committed.
     fn membership(&self) -> Arc<StoredMembership> {
-        let metrics = self.raft.server_metrics();
+        let metrics = self.node.raft.server_metrics();
         metrics.borrow_watched().membership_config.clone()
     }
 }

@@ -1,13 +1,13 @@
 //! Sends the requests of a follower's callers to the leader, on one long-lived stream.
 
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_util::sync::CancellationToken;
 
 use brama_core::command::reply::Answer;
 use brama_core::format::codec;
@@ -18,8 +18,9 @@ use pb::forward_response::Response as PbResponse;
 
 use crate::consensus::batcher::EncodedCommand;
 use crate::consensus::leader::KnownLeader;
+use crate::context::NodeContext;
 use crate::failpoints::{self, Point};
-use crate::network::peers::{ChannelKind, Peers};
+use crate::network::peers::ChannelKind;
 use crate::network::rejection::Rejection;
 use crate::status::Applied;
 use crate::types::Member;
@@ -139,11 +140,9 @@ impl Forwarder {
 
 /// Sends queued requests to the leader until the node stops.
 pub(crate) struct ForwarderTask {
-    pub(crate) node_id: u64,
+    pub(crate) node: Arc<NodeContext>,
     pub(crate) requests: mpsc::Receiver<Request>,
     pub(crate) leader: watch::Receiver<KnownLeader>,
-    pub(crate) peers: Peers,
-    pub(crate) stop: CancellationToken,
 }
 
 impl ForwarderTask {
@@ -153,7 +152,7 @@ impl ForwarderTask {
                 .leader
                 .borrow_and_update()
                 .clone()
-                .filter(|(id, _)| *id != self.node_id);
+                .filter(|(id, _)| *id != self.node.id());
             let continues = match leader {
                 Some((id, member)) => self.serve(id, &member).await,
                 None => self.wait_for_leader().await,
@@ -169,7 +168,7 @@ impl ForwarderTask {
         loop {
             tokio::select! {
                 biased;
-                () = self.stop.cancelled() => return false,
+                () = self.node.stop.cancelled() => return false,
                 changed = self.leader.changed() => return changed.is_ok(),
                 request = self.requests.recv() => match request {
                     Some(request) => request.fail(&ForwardError::NotLeader),
@@ -183,14 +182,14 @@ impl ForwarderTask {
     /// the node stops.
     async fn serve(&mut self, id: u64, member: &Member) -> bool {
         let (sender, receiver) = mpsc::channel(1024);
-        let opened = match self.peers.client(id, member, ChannelKind::Forward) {
+        let opened = match self.node.peers.client(id, member, ChannelKind::Forward) {
             Ok(mut client) => {
                 let open = tokio::time::timeout(OPEN_TIMEOUT, async move {
                     client.forward(ReceiverStream::new(receiver)).await
                 });
                 tokio::select! {
                     biased;
-                    () = self.stop.cancelled() => return false,
+                    () = self.node.stop.cancelled() => return false,
                     _ = self.leader.changed() => return true,
                     opened = open => opened.ok().and_then(Result::ok),
                 }
@@ -203,7 +202,7 @@ impl ForwarderTask {
                 request.fail(&ForwardError::NotLeader);
             }
             let _ = tokio::time::timeout(REOPEN_PAUSE, self.leader.changed()).await;
-            return !self.stop.is_cancelled();
+            return !self.node.stop.is_cancelled();
         };
         let mut responses = responses.into_inner();
         let mut pending = HashMap::<u64, PendingReplies>::new();
@@ -212,7 +211,7 @@ impl ForwarderTask {
         let ended = loop {
             tokio::select! {
                 biased;
-                () = self.stop.cancelled() => break "this node is stopping",
+                () = self.node.stop.cancelled() => break "this node is stopping",
                 _ = self.leader.changed() => break "the leader changed",
                 response = responses.next() => match response {
                     Some(Ok(response)) => {
@@ -254,7 +253,7 @@ impl ForwarderTask {
         for replies in pending.into_values() {
             replies.fail(&ForwardError::Unknown(ended.into()));
         }
-        !self.stop.is_cancelled()
+        !self.node.stop.is_cancelled()
     }
 }
 

@@ -28,13 +28,11 @@ use brama_core::format::codec;
 use brama_core::{ClusterTime, Command};
 use brama_proto::internal as pb;
 
-use super::feature_level::FeatureLevels;
-use crate::cluster_clock::ClusterClock;
+use super::feature_level;
 use crate::context::NodeContext;
-use crate::network::peers::{ChannelKind, Peers};
+use crate::network::peers::ChannelKind;
 use crate::options::Origin;
 use crate::status::Leadership;
-use crate::storage::state_store::{RaftHandle, SharedState};
 use crate::types::{Answers, Payload, TypeConfig};
 
 /// How long a new leader with a running clock waits for a later time from the others.
@@ -46,17 +44,12 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) struct LeaderSetup {
     pub(crate) node: Arc<NodeContext>,
-    pub(crate) raft: RaftHandle,
-    pub(crate) state: SharedState,
-    pub(crate) clock: ClusterClock,
-    pub(crate) peers: Peers,
-    pub(crate) feature_levels: FeatureLevels,
 }
 
 impl LeaderSetup {
     /// Follows elections until the node stops, and publishes the term in which this node leads.
     pub(crate) async fn run(self, leadership: watch::Sender<Leadership>) {
-        let mut metrics = self.raft.server_metrics();
+        let mut metrics = self.node.raft.server_metrics();
         loop {
             let won = {
                 let metrics = metrics.borrow_and_update();
@@ -75,7 +68,7 @@ impl LeaderSetup {
                             continue;
                         }
                         () = self.establish_leadership(term) => {
-                            tracing::info!(term, time = %self.clock.now(), "leading");
+                            tracing::info!(term, time = %self.node.clock.now(), "leading");
                             leadership.send_replace(Leadership { term: Some(term) });
                         }
                     }
@@ -97,6 +90,7 @@ impl LeaderSetup {
         loop {
             // After this, the state contains the newest time in the log.
             match self
+                .node
                 .raft
                 .ensure_linearizable(openraft::ReadPolicy::ReadIndex)
                 .await
@@ -109,7 +103,7 @@ impl LeaderSetup {
         while !self.set_clock().await {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-        while self.state.read(|machine| machine.cluster_id()).is_none() {
+        while self.node.state.read(|machine| machine.cluster_id()).is_none() {
             if !self.write_bootstrap_command().await {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
@@ -118,22 +112,22 @@ impl LeaderSetup {
 
     /// Returns false if too few nodes responded.
     async fn set_clock(&self) -> bool {
-        let membership = self.state.membership();
+        let membership = self.node.state.membership();
         let voters: Vec<u64> = membership.membership().voter_ids().collect();
         let others = membership
             .nodes()
             .filter(|(id, _)| **id != self.node.id() && voters.contains(*id));
         let mut requests: FuturesUnordered<_> = others
-            .filter_map(|(id, member)| self.peers.client(*id, member, ChannelKind::Heartbeat).ok())
+            .filter_map(|(id, member)| self.node.peers.client(*id, member, ChannelKind::Heartbeat).ok())
             .map(|mut client| async move {
                 tokio::time::timeout(CLOCK_TIMEOUT, client.clock(pb::ClockRequest {})).await
             })
             .collect();
         let majority = voters.len() / 2 + 1;
-        let live = self.clock.is_live();
-        let mut latest = live.then(|| self.clock.now());
+        let live = self.node.clock.is_live();
+        let mut latest = live.then(|| self.node.clock.now());
         // With the moment of each response: they age while this node waits for the others.
-        let mut wall_clocks = vec![(self.clock.wall(), Instant::now())];
+        let mut wall_clocks = vec![(self.node.clock.wall(), Instant::now())];
         let deadline = Instant::now() + if live { CLOCK_WAIT } else { CLOCK_TIMEOUT };
         while wall_clocks.len() < majority || latest.is_none() {
             match tokio::time::timeout_at(deadline, requests.next()).await {
@@ -148,9 +142,9 @@ impl LeaderSetup {
                 Ok(None) | Err(_) => break,
             }
         }
-        let applied = self.state.read(|machine| machine.time());
+        let applied = self.node.state.read(|machine| machine.time());
         match latest {
-            Some(time) => self.clock.observe(time.max(applied)),
+            Some(time) => self.node.clock.observe(time.max(applied)),
             None if wall_clocks.len() >= majority => {
                 let aged = |(wall, at): &(ClusterTime, Instant)| {
                     ClusterTime::from_micros(wall.as_micros() + at.elapsed().as_micros() as u64)
@@ -160,7 +154,7 @@ impl LeaderSetup {
                     %applied, %median, clocks = wall_clocks.len(),
                     "no node has a running clock, because the cluster is new or was down as a whole: using the median of the wall clocks"
                 );
-                self.clock.observe(median.max(applied));
+                self.node.clock.observe(median.max(applied));
             }
             None => return false,
         }
@@ -170,14 +164,14 @@ impl LeaderSetup {
     /// Returns whether the command was applied.
     async fn write_bootstrap_command(&self) -> bool {
         let (Origin::Bootstrap { first, .. }, Some(cluster_id)) =
-            (&self.node.options.origin, self.peers.cluster())
+            (&self.node.options.origin, self.node.peers.cluster())
         else {
             tracing::error!("the log has no first command, and this node's configuration has none to write");
             return false;
         };
         let mut first = first.clone();
         first.cluster_id = cluster_id;
-        first.feature_level = self.feature_levels.for_new_cluster().await;
+        first.feature_level = feature_level::for_new_cluster(&self.node).await;
         let level = first.feature_level;
         let command = Command::Bootstrap(first);
         if let Err(error) = command.check_level(level) {
@@ -192,8 +186,8 @@ impl LeaderSetup {
         if builder.push(&codec::encode_command(level, &command)).is_err() {
             return false;
         }
-        let payload = Payload(builder.finish(self.clock.stamp(), rand::random()).into());
-        match self.raft.client_write(payload).await {
+        let payload = Payload(builder.finish(self.node.clock.stamp(), rand::random()).into());
+        match self.node.raft.client_write(payload).await {
             Ok(response) => {
                 matches!(&response.data, Answers { answers, .. } if answers.iter().all(Result::is_ok))
             }

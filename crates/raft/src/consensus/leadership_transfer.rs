@@ -17,8 +17,8 @@ use brama_proto::internal as pb;
 use super::leader::LeaderWatch;
 use crate::context::NodeContext;
 use crate::errors::AdminError;
-use crate::network::peers::{ChannelKind, Peers};
-use crate::storage::state_store::{RaftHandle, SharedState};
+use crate::network::peers::ChannelKind;
+use crate::storage::state_store::RaftHandle;
 
 /// How long a target has to take over, before the leader tries another one.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,9 +33,6 @@ const FULL_DISK: u32 = 3;
 #[derive(Clone)]
 pub(crate) struct LeadershipTransfer {
     pub(crate) node: Arc<NodeContext>,
-    pub(crate) raft: RaftHandle,
-    pub(crate) state: SharedState,
-    pub(crate) peers: Peers,
     pub(crate) leader: LeaderWatch,
 }
 
@@ -85,12 +82,12 @@ impl LeadershipTransfer {
 
     /// The disk ranks of these voters, without this node and those that do not respond in time.
     pub(crate) async fn disk_ranks(&self, voters: &BTreeSet<u64>) -> BTreeMap<u64, u32> {
-        let membership = self.state.membership();
+        let membership = self.node.state.membership();
         let nodes = membership.membership().nodes();
         let others = nodes.filter(|(id, _)| **id != self.node.id() && voters.contains(*id));
         let timeout = (self.node.options.timing.election_max / 3).clamp(MIN_RANK_TIMEOUT, MAX_RANK_TIMEOUT);
         let requests = others.map(|(id, member)| async move {
-            let mut client = self.peers.client(*id, member, ChannelKind::Heartbeat).ok()?;
+            let mut client = self.node.peers.client(*id, member, ChannelKind::Heartbeat).ok()?;
             let response = client.fitness(pb::FitnessRequest {});
             let response = tokio::time::timeout(timeout, response).await.ok()?.ok()?;
             Some((*id, response.into_inner().disk))
@@ -100,7 +97,7 @@ impl LeadershipTransfer {
     }
 
     fn voters(&self) -> BTreeSet<u64> {
-        self.state.membership().membership().voter_ids().collect()
+        self.node.state.membership().membership().voter_ids().collect()
     }
 
     /// Fails if this voter could not lead at once. openraft accepts no writes from the start of a
@@ -109,7 +106,7 @@ impl LeadershipTransfer {
         let problem = match self.disk_ranks(&BTreeSet::from([id])).await.get(&id) {
             None => "does not respond".to_owned(),
             Some(&FULL_DISK) => "has a full disk".to_owned(),
-            Some(_) => match entries_behind(&self.raft, id) {
+            Some(_) => match entries_behind(&self.node.raft, id) {
                 Some(lag) if lag <= MAX_LAG => return Ok(()),
                 Some(lag) => format!("is {lag} entries behind"),
                 None => "has not been reached yet".to_owned(),
@@ -127,7 +124,8 @@ impl LeadershipTransfer {
         }
         let mut leader = self.leader.subscribe();
         for id in candidates {
-            self.raft
+            self.node
+                .raft
                 .trigger()
                 .transfer_leader(id)
                 .await
@@ -145,7 +143,7 @@ impl LeadershipTransfer {
 
     /// The voters without this node, the one with the longest log first.
     fn others_by_progress(&self, voters: &BTreeSet<u64>) -> Vec<u64> {
-        let metrics = self.raft.metrics();
+        let metrics = self.node.raft.metrics();
         let metrics = metrics.borrow_watched();
         let progress = metrics.replication.clone().unwrap_or_else(BTreeMap::new);
         let mut others: Vec<_> = voters

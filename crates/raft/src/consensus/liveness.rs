@@ -4,9 +4,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use tokio_util::sync::CancellationToken;
 
-use crate::storage::state_store::RaftHandle;
+use crate::context::NodeContext;
 
 /// Time between two probes.
 const PROBE_EVERY: Duration = Duration::from_millis(500);
@@ -33,20 +32,16 @@ impl LastResponse {
 
 /// Probes consensus until the node stops. A probe has no timeout: the time since the last response
 /// shows how long consensus has been stuck.
-pub(crate) async fn probe_consensus(
-    raft: RaftHandle,
-    last_response: Arc<LastResponse>,
-    stop: CancellationToken,
-) {
+pub(crate) async fn probe_consensus(node: Arc<NodeContext>, last_response: Arc<LastResponse>) {
     loop {
         // The task that applies entries responds too, between two batches of entries.
-        let response = raft.with_state_machine(|_| Box::pin(std::future::ready(())));
+        let response = node.raft.with_state_machine(|_| Box::pin(std::future::ready(())));
         tokio::select! {
-            () = stop.cancelled() => return,
+            () = node.stop.cancelled() => return,
             alive = response => if alive.is_ok() { last_response.record() },
         }
         tokio::select! {
-            () = stop.cancelled() => return,
+            () = node.stop.cancelled() => return,
             () = tokio::time::sleep(PROBE_EVERY) => {}
         }
     }

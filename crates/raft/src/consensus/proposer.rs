@@ -18,17 +18,13 @@ use super::forward_counters::{COMMAND, ForwardCounters, READ_INDEX};
 use super::forwarder::{ForwardError, Forwarder};
 use super::leader::LeaderWatch;
 use super::read_index::{ReadIndex, ReadIndexQueue};
-use crate::cluster_clock::ClusterClock;
 use crate::context::NodeContext;
 use crate::errors::ProposeError;
 use crate::status::Applied;
-use crate::storage::state_store::SharedState;
 use brama_core::access::TokenId;
 
 pub(crate) struct Proposer {
     pub(crate) node: Arc<NodeContext>,
-    pub(crate) state: SharedState,
-    pub(crate) clock: ClusterClock,
     pub(crate) leader: LeaderWatch,
     pub(crate) batcher: Batcher,
     pub(crate) read_index: ReadIndexQueue,
@@ -90,8 +86,8 @@ impl Proposer {
     async fn check(&self, commands: &[Command], deadline: Instant) -> Result<Vec<Proposal>, ProposeError> {
         let mut is_current = false;
         loop {
-            let now = self.clock.now();
-            let (proposals, is_new): (Vec<_>, _) = self.state.read(|machine| {
+            let now = self.node.clock.now();
+            let (proposals, is_new): (Vec<_>, _) = self.node.state.read(|machine| {
                 let level = machine.feature_level();
                 let checked = commands
                     .iter()
@@ -121,7 +117,7 @@ impl Proposer {
     async fn catch_up(&self, deadline: Instant) -> bool {
         let catch_up = async {
             let index = self.read_index().await?;
-            let mut applied = self.state.applied();
+            let mut applied = self.node.state.applied();
             applied
                 .wait_for(|applied| applied.index >= index)
                 .await
@@ -136,7 +132,7 @@ impl Proposer {
         if self.leader.own_term() != Some(term) {
             return Err(ProposeError::NoLeader);
         }
-        let level = self.state.feature_level();
+        let level = self.node.state.feature_level();
         let command = codec::encode_command(level, &command);
         let outcomes = self.batcher.submit_urgent(command.into()).await?;
         match outcomes.await {

@@ -2,14 +2,13 @@
 //! they must wait (`ReadIndex` in Raft). One request to a majority serves all reads that are
 //! waiting.
 
-use std::time::Duration;
+use std::sync::Arc;
 
 use tokio::sync::{mpsc, oneshot};
-use tokio_util::sync::CancellationToken;
 
 use brama_core::mutants::{self, Mutant};
 
-use crate::storage::state_store::RaftHandle;
+use crate::context::NodeContext;
 
 /// Reads that may wait on the leader.
 const MAX_WAITING: usize = 16 * 1024;
@@ -40,17 +39,12 @@ impl ReadIndexQueue {
 
 /// Serves reads until the node stops. A read that arrives during a request waits for the next one:
 /// the result is valid only for reads that began before the request.
-pub(crate) async fn run(
-    mut waiting: mpsc::Receiver<oneshot::Sender<ReadIndex>>,
-    raft: RaftHandle,
-    timeout: Duration,
-    stop: CancellationToken,
-) {
+pub(crate) async fn run(mut waiting: mpsc::Receiver<oneshot::Sender<ReadIndex>>, node: Arc<NodeContext>) {
     let mut group = Vec::new();
     loop {
         tokio::select! {
             biased;
-            () = stop.cancelled() => break,
+            () = node.stop.cancelled() => break,
             n = waiting.recv_many(&mut group, MAX_WAITING) => if n == 0 { break },
         }
         // Lets tasks that are just receiving reads add them to this group.
@@ -66,8 +60,8 @@ pub(crate) async fn run(
             }
             continue;
         }
-        let request = raft.get_read_log_id(openraft::ReadPolicy::ReadIndex);
-        let index = match tokio::time::timeout(timeout, request).await {
+        let request = node.raft.get_read_log_id(openraft::ReadPolicy::ReadIndex);
+        let index = match tokio::time::timeout(node.options.timing.election_max, request).await {
             Ok(Ok((read, _applied))) => Some(read.index()),
             Ok(Err(error)) => {
                 tracing::debug!(%error, "no linearizable read");

@@ -1,25 +1,21 @@
 //! Tells when a restarted node has recovered: its state again has every committed entry that its
 //! disk knew of at the start.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio_util::sync::CancellationToken;
 
-use crate::storage::state_store::RaftHandle;
+use crate::context::NodeContext;
 
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Sets `recovered` then.
-pub(crate) async fn wait_for_recovery(
-    raft: RaftHandle,
-    recovered: watch::Sender<bool>,
-    stop: CancellationToken,
-) {
+/// Sets `recovered` when the node has recovered.
+pub(crate) async fn wait_for_recovery(node: Arc<NodeContext>, recovered: watch::Sender<bool>) {
     loop {
-        let attempt = raft.wait_for_recovery(Some(ATTEMPT_TIMEOUT));
+        let attempt = node.raft.wait_for_recovery(Some(ATTEMPT_TIMEOUT));
         tokio::select! {
-            () = stop.cancelled() => return,
+            () = node.stop.cancelled() => return,
             done = attempt => if done.is_ok() {
                 recovered.send_replace(true);
                 return;

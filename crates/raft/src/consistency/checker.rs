@@ -14,11 +14,10 @@ use brama_proto::internal as pb;
 use super::comparison::{Comparison, compare_hashes};
 use super::quarantine::Quarantine;
 use super::results::CheckResults;
-use crate::cluster_clock::ClusterClock;
 use crate::context::NodeContext;
 use crate::membership::REMOVED;
-use crate::network::peers::{ChannelKind, Peers};
-use crate::storage::state_store::{MembershipStatus, SharedState};
+use crate::network::peers::ChannelKind;
+use crate::storage::state_store::MembershipStatus;
 use crate::types::Member;
 
 /// Intervals between two hashes of the whole state.
@@ -72,9 +71,6 @@ impl OwnHash {
 
 pub(crate) struct ConsistencyChecker {
     pub(crate) node: Arc<NodeContext>,
-    pub(crate) state: SharedState,
-    pub(crate) clock: ClusterClock,
-    pub(crate) peers: Peers,
     pub(crate) results: CheckResults,
     pub(crate) quarantine: Arc<Quarantine>,
 }
@@ -83,7 +79,7 @@ impl ConsistencyChecker {
     /// Compares regularly until the node stops. A node in quarantine does not compare.
     pub(crate) async fn run(self: Arc<Self>) {
         let interval = self.node.options.compare_interval;
-        let mut installed = self.state.installed();
+        let mut installed = self.node.state.installed();
         // A random start, so that nodes which start together do not compare at the same time.
         let mut next = Instant::now() + interval.mul_f64(rand::random());
         while self.quarantine.reason().is_none() {
@@ -104,21 +100,22 @@ impl ConsistencyChecker {
     /// Compares once with all other members.
     async fn compare(&self) {
         let me = self.node.id();
-        let conditions = || (self.state.membership(), *self.state.installed().borrow());
+        let state = &self.node.state;
+        let conditions = || (state.membership(), *state.installed().borrow());
         let before = conditions();
         let membership = before.0.membership();
-        let (index, hash) = self.state.hash();
+        let (index, hash) = state.hash();
         if membership.get_node(&me).is_none() || index == 0 {
             return;
         }
         let kind = HashKind::Applied;
         let applied = OwnHash { kind, index, hash };
         let kind = HashKind::WholeState;
-        let content = self.state.state_hashes().newest();
+        let content = state.state_hashes().newest();
         let content = content.map(|(index, hash)| OwnHash { kind, index, hash });
         tokio::time::sleep(MAX_SETTLE_TIME.min(self.node.options.compare_interval / 4)).await;
         let request = pb::CompareRequest {
-            scheme: self.state.read(Machine::hash_scheme),
+            scheme: self.node.state.read(Machine::hash_scheme),
             applied: Some(applied.to_pb()),
             content: content.map(OwnHash::to_pb),
         };
@@ -144,7 +141,7 @@ impl ConsistencyChecker {
                 .filter_map(|(id, response)| Some((*id, own.in_response(response)?)));
             let theirs: BTreeMap<u64, u64> = theirs.collect();
             for (id, hash) in &theirs {
-                self.results.record(*id, own, *hash, self.clock.now());
+                self.results.record(*id, own, *hash, self.node.clock.now());
             }
             match compare_hashes(me, own.hash, &theirs, membership.get_joint_config()) {
                 Comparison::Equal => {}
@@ -176,7 +173,7 @@ impl ConsistencyChecker {
         request: pb::CompareRequest,
     ) -> Option<(u64, pb::CompareResponse)> {
         // Not on the channel for heartbeats, which must not wait.
-        let mut client = self.peers.client(id, member, ChannelKind::Forward).ok()?;
+        let mut client = self.node.peers.client(id, member, ChannelKind::Forward).ok()?;
         let problem = match tokio::time::timeout(REQUEST_TIMEOUT, client.compare(request)).await {
             Ok(Ok(response)) => return Some((id, response.into_inner())),
             Ok(Err(status)) => status.to_string(),
@@ -188,30 +185,30 @@ impl ConsistencyChecker {
 
     /// The response to the request of another member. Records a difference, as the sender does.
     pub(crate) fn respond(&self, from: u64, request: &pb::CompareRequest) -> pb::CompareResponse {
-        let status = self.state.membership_status(from);
+        let status = self.node.state.membership_status(from);
         if status == MembershipStatus::Removed {
             return pb::CompareResponse {
                 removed: true,
                 ..Default::default()
             };
         }
-        if request.scheme != self.state.read(Machine::hash_scheme)
+        if request.scheme != self.node.state.read(Machine::hash_scheme)
             || !matches!(status, MembershipStatus::Member(_))
         {
             return pb::CompareResponse::default();
         }
         let applied = request.applied.and_then(|theirs| {
             let (kind, index) = (HashKind::Applied, theirs.log_index);
-            let hash = self.state.hash_at(index)?;
+            let hash = self.node.state.hash_at(index)?;
             Some((OwnHash { kind, index, hash }, theirs.hash))
         });
         let content = request.content.and_then(|theirs| {
             let (kind, index) = (HashKind::WholeState, theirs.log_index);
-            let hash = self.state.state_hashes().at(index)?;
+            let hash = self.node.state.state_hashes().at(index)?;
             Some((OwnHash { kind, index, hash }, theirs.hash))
         });
         for (own, theirs) in [applied, content].into_iter().flatten() {
-            self.results.record(from, own, theirs, self.clock.now());
+            self.results.record(from, own, theirs, self.node.clock.now());
             if theirs != own.hash {
                 let theirs = BTreeMap::from([(from, theirs)]);
                 log_differences(own, &[from], &theirs, "the majority decides which one is wrong");

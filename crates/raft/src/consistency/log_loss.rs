@@ -18,8 +18,6 @@ use parking_lot::Mutex;
 
 use super::quarantine::Quarantine;
 use crate::context::NodeContext;
-use crate::storage::log_store::LogHandle;
-use crate::storage::state_store::SharedState;
 
 /// The newest committed entry that each member has acknowledged, including this node. Cheap to
 /// clone.
@@ -63,8 +61,6 @@ impl AcknowledgedIndexes {
 pub(crate) struct LogLossDetector {
     pub(crate) node: Arc<NodeContext>,
     pub(crate) acknowledged: AcknowledgedIndexes,
-    pub(crate) log: LogHandle,
-    pub(crate) state: SharedState,
     pub(crate) quarantine: Arc<Quarantine>,
 }
 
@@ -75,7 +71,8 @@ impl LogLossDetector {
         let me = self.node.id();
         // Read first: the log contains these entries when it is read afterwards.
         let acknowledged = self.acknowledged.of(me);
-        let found = self.log.last_index().max(self.state.applied().borrow().index);
+        let last = self.node.log.last_index();
+        let found = last.max(self.node.state.applied().borrow().index);
         if found >= acknowledged {
             return true;
         }

@@ -3,22 +3,17 @@
 use std::sync::{Arc, OnceLock};
 
 use crate::context::NodeContext;
-use crate::storage::data_dir::{ADVICE, DataDirHandle};
-use crate::storage::state_store::RaftHandle;
+use crate::storage::data_dir::ADVICE;
 
 pub(crate) struct Quarantine {
     node: Arc<NodeContext>,
-    raft: RaftHandle,
-    data_dir: DataDirHandle,
     reason: OnceLock<&'static str>,
 }
 
 impl Quarantine {
-    pub(crate) fn new(node: Arc<NodeContext>, raft: RaftHandle, data_dir: DataDirHandle) -> Self {
+    pub(crate) fn new(node: Arc<NodeContext>) -> Self {
         Self {
             node,
-            raft,
-            data_dir,
             reason: OnceLock::new(),
         }
     }
@@ -32,7 +27,7 @@ impl Quarantine {
     /// it can only hand over. Returns false if the quarantine had begun before.
     pub(crate) fn begin(&self, reason: &'static str) -> bool {
         let is_first = self.reason.set(reason).is_ok();
-        self.raft.runtime_config().elect(false);
+        self.node.raft.runtime_config().elect(false);
         is_first
     }
 
@@ -42,6 +37,7 @@ impl Quarantine {
         let advice = format!("Remove it from the cluster (`brama cluster remove {me}`), then {ADVICE}");
         let text = reason.clone();
         let marked = self
+            .node
             .data_dir
             .write(move |data_dir| data_dir.take_out_of_service(&text))
             .await;

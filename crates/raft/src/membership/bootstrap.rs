@@ -39,14 +39,12 @@ use self::problem::{Problem, ProblemLog};
 pub(crate) use self::restore::NO_LEADER;
 use super::changes::ClusterAdmin;
 use super::survey::Survey;
-use crate::cluster_clock::ClusterClock;
 use crate::context::NodeContext;
 use crate::context::introductions::strongest;
 use crate::network::handshake::{PeerInfo, introduce};
-use crate::network::peers::{ChannelKind, Peers};
+use crate::network::peers::ChannelKind;
 use crate::options::Origin;
-use crate::storage::data_dir::{DataDirHandle, WriteError};
-use crate::storage::state_store::{RaftHandle, SharedState};
+use crate::storage::data_dir::WriteError;
 use crate::types::Member;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -63,11 +61,6 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) struct Bootstrap {
     pub(crate) node: Arc<NodeContext>,
-    pub(crate) raft: RaftHandle,
-    pub(crate) peers: Peers,
-    pub(crate) data_dir: DataDirHandle,
-    pub(crate) state: SharedState,
-    pub(crate) clock: ClusterClock,
     pub(crate) admin: Arc<ClusterAdmin>,
 }
 
@@ -116,7 +109,7 @@ impl Bootstrap {
 
     /// One attempt of a node without a restored state. `None`: it is no member yet.
     async fn become_member(&self, attempts: u32) -> Result<Option<()>, Problem> {
-        if self.raft.is_initialized().await.unwrap_or(true) {
+        if self.node.raft.is_initialized().await.unwrap_or(true) {
             return Ok(Some(()));
         }
         let members = match &self.node.options.origin {
@@ -153,14 +146,14 @@ impl Bootstrap {
     }
 
     async fn greet(&self, address: &str) -> Result<PeerInfo, String> {
-        introduce(&self.peers, address, self.node.introductions.own()).await
+        introduce(&self.node.peers, address, self.node.introductions.own()).await
     }
 
     /// The other nodes at these addresses, this node's callers, and all that they know.
     async fn survey(&self, mut addresses: Vec<String>) -> Survey {
         let introductions = &self.node.introductions;
         addresses.extend(introductions.addresses());
-        let mut survey = Survey::of(&self.peers, addresses, &introductions.own()).await;
+        let mut survey = Survey::of(&self.node.peers, addresses, &introductions.own()).await;
         survey
             .nodes
             .retain(|(_, peer)| peer.incarnation != self.node.incarnation);
@@ -267,7 +260,7 @@ impl Bootstrap {
                 "waiting for node {id} to create the cluster from its restored state"
             )));
         }
-        if self.peers.cluster() == Some(cluster) {
+        if self.node.peers.cluster() == Some(cluster) {
             return Ok(());
         }
         // The first request of a restored node gives a member the id, and only its snapshot the
@@ -290,17 +283,19 @@ impl Bootstrap {
         }
         // The id is written first. If the process ends before the log begins, the next start uses
         // it again.
-        let cluster = self.peers.cluster().unwrap_or_else(|| ClusterId(rand::random()));
+        let stored = self.node.peers.cluster();
+        let cluster = stored.unwrap_or_else(|| ClusterId(rand::random()));
         self.adopt(cluster).await?;
         tracing::info!(%cluster, members = nodes.len(), "creating a new cluster");
-        self.raft
+        self.node
+            .raft
             .initialize(nodes)
             .await
             .map_err(|error| Problem::Rejected(error.to_string()))
     }
 
     async fn adopt(&self, cluster: ClusterId) -> Result<(), Problem> {
-        adopt_cluster(&self.data_dir, &self.peers, cluster)
+        adopt_cluster(&self.node, cluster)
             .await
             .map_err(|error| Problem::Rejected(error.to_string()))
     }
@@ -339,6 +334,7 @@ impl Bootstrap {
             incarnation: peer.incarnation,
         };
         let mut client = self
+            .node
             .peers
             .client(peer.node_id, &member, ChannelKind::Forward)
             .map_err(|error| Problem::Rejected(format!("{seed} is no valid address: {error}")))?;
@@ -384,15 +380,11 @@ impl Bootstrap {
 ///
 /// # Errors
 /// [`WriteError`]. The node may already belong to another cluster.
-pub(crate) async fn adopt_cluster(
-    data_dir: &DataDirHandle,
-    peers: &Peers,
-    cluster: ClusterId,
-) -> Result<(), WriteError> {
-    data_dir
+pub(crate) async fn adopt_cluster(node: &NodeContext, cluster: ClusterId) -> Result<(), WriteError> {
+    node.data_dir
         .write(move |data_dir| data_dir.adopt_cluster(cluster))
         .await?;
-    peers.set_cluster(cluster);
+    node.peers.set_cluster(cluster);
     Ok(())
 }
 

@@ -14,9 +14,8 @@ use brama_core::{Command, FeatureLevel, Machine};
 use brama_proto::internal as pb;
 use pb::membership_change::Kind;
 
-use crate::cluster_clock::ClusterClock;
 use crate::consensus::batcher::{Batcher, EncodedCommand};
-use crate::consensus::feature_level::FeatureLevels;
+use crate::consensus::feature_level;
 use crate::consensus::forwarder::{ForwardError, Forwarder};
 use crate::consensus::leader::{KnownLeader, LeaderWatch};
 use crate::consensus::leadership_transfer::{LeadershipTransfer, MAX_LAG, entries_behind};
@@ -24,9 +23,8 @@ use crate::consensus::token_check::TokenCheck;
 use crate::context::NodeContext;
 use crate::errors::{AdminError, ProposeError};
 use crate::network::handshake::handshake;
-use crate::network::peers::Peers;
 use crate::network::rejection::RejectionReason;
-use crate::storage::state_store::{MembershipStatus, RaftHandle, SharedState};
+use crate::storage::state_store::MembershipStatus;
 use crate::types::{Incarnation, Member, TypeConfig};
 use brama_core::access::TokenId;
 
@@ -37,15 +35,10 @@ type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
 
 pub(crate) struct ClusterAdmin {
     pub(crate) node: Arc<NodeContext>,
-    pub(crate) raft: RaftHandle,
-    pub(crate) state: SharedState,
-    pub(crate) clock: ClusterClock,
-    pub(crate) peers: Peers,
     pub(crate) leader: LeaderWatch,
     pub(crate) batcher: Batcher,
     pub(crate) forwarder: Forwarder,
     pub(crate) transfers: LeadershipTransfer,
-    pub(crate) feature_levels: FeatureLevels,
     /// Held during a change.
     pub(crate) lock: tokio::sync::Mutex<()>,
 }
@@ -78,14 +71,15 @@ impl ClusterAdmin {
     /// it has waited for another node.
     async fn check_token(&self, token: Option<TokenId>) -> Result<(), AdminError> {
         let Some(token) = token else { return Ok(()) };
-        let confirm = self.raft.ensure_linearizable(openraft::ReadPolicy::ReadIndex);
+        let raft = &self.node.raft;
+        let confirm = raft.ensure_linearizable(openraft::ReadPolicy::ReadIndex);
         let Ok(Ok(_)) = tokio::time::timeout(self.node.options.timing.election_max, confirm).await else {
             return Err(AdminError::NoLeader);
         };
         let mut tokens = TokenCheck::default();
-        tokens.begin_entry(self.state.read(Machine::tokens));
+        tokens.begin_entry(self.node.state.read(Machine::tokens));
         tokens
-            .check(token, self.clock.now())
+            .check(token, self.node.clock.now())
             .map_err(|_| AdminError::TokenEnded)
     }
 
@@ -156,7 +150,7 @@ impl ClusterAdmin {
         if id == 0 {
             return Err(AdminError::Refused("node_id must not be 0".into()));
         }
-        let peer = handshake(&self.peers, &change.peer_address)
+        let peer = handshake(&self.node.peers, &change.peer_address)
             .await
             .map_err(AdminError::Refused)?;
         self.check_token(token).await?;
@@ -166,13 +160,13 @@ impl ClusterAdmin {
         }
         if peer
             .cluster
-            .is_some_and(|cluster| self.peers.cluster() != Some(cluster))
+            .is_some_and(|cluster| self.node.peers.cluster() != Some(cluster))
         {
             let text =
                 format!("node {id} belongs to another cluster: give it an empty data directory and a new id");
             return Err(AdminError::Refused(text));
         }
-        let level = self.state.feature_level();
+        let level = self.node.state.feature_level();
         if peer.newest_feature_level < level {
             return Err(AdminError::Refused(format!(
                 "node {id} supports feature levels up to {}, but the cluster has level {level}: start {} on it",
@@ -180,7 +174,7 @@ impl ClusterAdmin {
                 level.release()
             )));
         }
-        match self.state.membership_status(id) {
+        match self.node.state.membership_status(id) {
             MembershipStatus::Member(member) if member.incarnation == peer.incarnation => {
                 return self.change_addresses(id, &member, change).await;
             }
@@ -196,7 +190,8 @@ impl ClusterAdmin {
             MembershipStatus::Unknown => {}
         }
         let member = member_of(change, peer.client_address, peer.incarnation);
-        self.raft
+        self.node
+            .raft
             .add_learner(id, member, false)
             .await
             .map_err(admin_error)?;
@@ -220,7 +215,7 @@ impl ClusterAdmin {
     }
 
     async fn promote(&self, id: u64, token: Option<TokenId>) -> Result<u64, AdminError> {
-        let membership = self.state.membership();
+        let membership = self.node.state.membership();
         let membership = membership.membership();
         if membership.get_node(&id).is_none() {
             return Err(AdminError::Refused(format!(
@@ -242,7 +237,7 @@ impl ClusterAdmin {
         change: ChangeMembers<u64, Member>,
         retain: bool,
     ) -> Result<(), AdminError> {
-        let changed = self.raft.change_membership(change, retain).await;
+        let changed = self.node.raft.change_membership(change, retain).await;
         changed.map(drop).map_err(admin_error)
     }
 
@@ -250,7 +245,7 @@ impl ClusterAdmin {
     async fn wait_until_caught_up(&self, id: u64) -> Result<(), AdminError> {
         let deadline = Instant::now() + CATCH_UP_TIMEOUT;
         loop {
-            let lag = entries_behind(&self.raft, id);
+            let lag = entries_behind(&self.node.raft, id);
             if lag.is_some_and(|lag| lag <= MAX_LAG) {
                 return Ok(());
             }
@@ -269,7 +264,7 @@ impl ClusterAdmin {
     }
 
     async fn remove(&self, id: u64, token: Option<TokenId>) -> Result<u64, AdminError> {
-        match self.state.membership_status(id) {
+        match self.node.state.membership_status(id) {
             MembershipStatus::Member(_) => {}
             MembershipStatus::Removed => return Ok(id),
             MembershipStatus::Unknown => {
@@ -283,7 +278,7 @@ impl ClusterAdmin {
 
     /// The change that removes a member, if the cluster can do without it.
     pub(crate) async fn removal(&self, id: u64) -> Result<ChangeMembers<u64, Member>, AdminError> {
-        let voters: BTreeSet<u64> = self.state.membership().membership().voter_ids().collect();
+        let voters: BTreeSet<u64> = self.node.state.membership().membership().voter_ids().collect();
         if !voters.contains(&id) {
             return Ok(ChangeMembers::RemoveNodes(BTreeSet::from([id])));
         }
@@ -318,8 +313,8 @@ impl ClusterAdmin {
 
     /// Raises the cluster's feature level to the newest one, which all members have to support.
     async fn raise_feature_level(&self, token: Option<TokenId>) -> Result<u64, AdminError> {
-        let level = self.feature_levels.supported_by_all().await?;
-        if level > self.state.feature_level() {
+        let level = feature_level::supported_by_all(&self.node).await?;
+        if level > self.node.state.feature_level() {
             self.propose_feature_level(level, token).await?;
         }
         Ok(level.number().into())

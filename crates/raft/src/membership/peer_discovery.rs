@@ -29,7 +29,6 @@ use crate::consensus::quorum::Quorum;
 use crate::context::NodeContext;
 use crate::network::handshake::{PeerInfo, handshake};
 use crate::network::peer_log::Subject;
-use crate::network::peers::Peers;
 use crate::options::Origin;
 use crate::storage::state_store::RaftHandle;
 use crate::types::{Member, StoredMembership};
@@ -43,8 +42,6 @@ const POLL_EVERY: Duration = Duration::from_millis(250);
 
 pub(crate) struct PeerDiscovery {
     pub(crate) node: Arc<NodeContext>,
-    pub(crate) raft: RaftHandle,
-    pub(crate) peers: Peers,
     pub(crate) quorum: Quorum,
 }
 
@@ -54,10 +51,10 @@ impl PeerDiscovery {
         let mut checked = StoredMembership::default();
         let mut next = Instant::now();
         loop {
-            let membership = newest_membership(&self.raft);
+            let membership = newest_membership(&self.node.raft);
             if membership != checked {
                 // It may contain new addresses.
-                self.peers.forget_routes();
+                self.node.peers.forget_routes();
             }
             if membership != checked || Instant::now() >= next {
                 let check = self.check_all(&membership);
@@ -77,7 +74,7 @@ impl PeerDiscovery {
     /// Returns false if a member is missing that may be at another address.
     async fn check_all(&self, membership: &StoredMembership) -> bool {
         let members = membership.membership().nodes();
-        if self.quorum.has_it() && self.peers.log.clear(self.node.id(), Subject::OldData) {
+        if self.quorum.has_it() && self.node.peers.log.clear(self.node.id(), Subject::OldData) {
             *self.node.obstacle.lock() = None;
         }
         let checks = members.map(|(id, member)| async move {
@@ -93,11 +90,11 @@ impl PeerDiscovery {
 
     async fn find(&self, id: u64, member: &Member) -> bool {
         let address = &member.peer_address;
-        let log = &self.peers.log;
+        let (peers, log) = (&self.node.peers, &self.node.peers.log);
         let is_member = |peer: &PeerInfo| peer.is(id, member);
-        let response = handshake(&self.peers, address).await;
+        let response = handshake(peers, address).await;
         if response.as_ref().is_ok_and(is_member) {
-            self.peers.route(id, address);
+            peers.route(id, address);
             log.clear(id, Subject::OtherNode);
             if log.clear(id, Subject::Moved) {
                 tracing::info!("node {id} responds at {address} again, its address in the membership");
@@ -109,8 +106,8 @@ impl PeerDiscovery {
         let mut may_have_moved = false;
         for other in others {
             may_have_moved = true;
-            if handshake(&self.peers, other).await.as_ref().is_ok_and(is_member) {
-                self.peers.route(id, other);
+            if handshake(peers, other).await.as_ref().is_ok_and(is_member) {
+                peers.route(id, other);
                 if log.is_new(id, Subject::Moved, other) {
                     tracing::warn!(
                         "node {id} is not at {address}, its address in the membership, but at {other}, its address in this node's \
@@ -141,14 +138,14 @@ impl PeerDiscovery {
 
     /// Whether this node has no majority, and `other` serves in another cluster. Advises once then.
     fn is_replaced_by(&self, other: &PeerInfo) -> bool {
-        let (Some(old), Some(new)) = (self.peers.cluster(), other.cluster) else {
+        let (Some(old), Some(new)) = (self.node.peers.cluster(), other.cluster) else {
             return false;
         };
         if old == new || self.quorum.has_it() || !other.has_majority.unwrap_or(other.has_data()) {
             return false;
         }
         let me = self.node.id();
-        if self.peers.log.is_new(me, Subject::OldData, &new.to_string()) {
+        if self.node.peers.log.is_new(me, Subject::OldData, &new.to_string()) {
             let advice = format!(
                 "this node has the data of cluster {old}, but cluster {new} serves at the addresses of its members. If `brama audit` \
                  there shows a restore or a recovery, this node is left over: stop it, set its data directory aside, and add it to \
@@ -180,10 +177,10 @@ impl PeerDiscovery {
             ..
         } = member;
         if (peer_address, client_address) == (&options.peer_address, &options.client_address) {
-            self.peers.log.clear(me, Subject::Moved);
+            self.node.peers.log.clear(me, Subject::Moved);
         } else {
             let known = format!("{peer_address} for nodes and {client_address} for clients");
-            if self.peers.log.is_new(me, Subject::Moved, &known) {
+            if self.node.peers.log.is_new(me, Subject::Moved, &known) {
                 tracing::warn!(
                     "this node's addresses in its configuration ({} for nodes and {} for clients) differ from those in the membership \
                      ({known}). If the node has moved, run `brama cluster add-learner {me} {0} {1}`; otherwise correct \
@@ -194,7 +191,7 @@ impl PeerDiscovery {
             }
         }
         // A node does not have to be reachable from its own machine.
-        let Ok(other) = handshake(&self.peers, peer_address).await else {
+        let Ok(other) = handshake(&self.node.peers, peer_address).await else {
             return;
         };
         let is_copy = other.node_id == me && other.incarnation == self.node.incarnation;
@@ -223,8 +220,8 @@ fn newest_membership(raft: &RaftHandle) -> StoredMembership {
 
 /// The members of this node's cluster, or those in its configuration if it belongs to none. Also
 /// returns whether it belongs to one.
-pub(crate) fn listed_members(node: &NodeContext, raft: &RaftHandle) -> (Vec<pb::ListedMember>, bool) {
-    let membership = newest_membership(raft);
+pub(crate) fn listed_members(node: &NodeContext) -> (Vec<pb::ListedMember>, bool) {
+    let membership = newest_membership(&node.raft);
     let member = |node_id, peer_address: &String, incarnation: &[u8]| pb::ListedMember {
         node_id,
         peer_address: peer_address.clone(),

@@ -19,7 +19,6 @@ use crate::membership::changes::ClusterAdmin;
 use crate::status::DiskState;
 use crate::storage::free_space;
 use crate::storage::log_store::LogHandle;
-use crate::storage::state_store::RaftHandle;
 use crate::storage::threads::{Threads, Unfinished};
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
@@ -28,8 +27,6 @@ const HAND_OVER_PAUSE: Duration = Duration::from_secs(2);
 
 pub(crate) struct DiskMonitor {
     pub(crate) node: Arc<NodeContext>,
-    pub(crate) raft: RaftHandle,
-    pub(crate) log: LogHandle,
     pub(crate) leader: LeaderWatch,
     pub(crate) admin: Arc<ClusterAdmin>,
     pub(crate) quarantine: Arc<Quarantine>,
@@ -46,14 +43,14 @@ impl DiskMonitor {
         let mut hand_over: Option<JoinHandle<()>> = None;
         let mut was_slow = false;
         loop {
-            self.log.check_disk();
+            node.log.check_disk();
             free_space.update().await;
-            let state = disk_state(&self.log, &free_space, node.options.timing.election_max);
+            let state = disk_state(&node.log, &free_space, node.options.timing.election_max);
             let is_slow = matches!(state, DiskState::Slow { .. });
             if std::mem::replace(&mut was_slow, is_slow) != is_slow {
                 log_slow(&state);
             }
-            self.raft
+            node.raft
                 .runtime_config()
                 .elect(state.may_be_elected() && self.quarantine.reason().is_none());
             self.disk.send_replace(state);

@@ -56,8 +56,8 @@ impl Replica {
     /// 2 seconds ago, or lacks an entry that its disk cannot take. The time also runs while
     /// consensus is stuck.
     pub fn lag(&self) -> Lag {
-        let applied = self.parts.state.applied().borrow().index;
-        let accepts_entries = self.disk_state().serves() || self.parts.log.has_capacity();
+        let applied = self.parts.node.state.applied().borrow().index;
+        let accepts_entries = self.disk_state().serves() || self.parts.node.log.has_capacity();
         let mut tracker = self.parts.quorum.lag();
         tracker.update(applied, accepts_entries, Instant::now())
     }
@@ -82,8 +82,8 @@ impl Replica {
             let overdue = machine.next_due().map(|due| machine.time().since(due));
             (overdue, machine.apply_counters().timer_commands())
         });
-        let applied = self.parts.state.applied().borrow().index;
-        let last_index = self.parts.raft.metrics().borrow_watched().last_log_index;
+        let applied = self.parts.node.state.applied().borrow().index;
+        let last_index = self.parts.node.raft.metrics().borrow_watched().last_log_index;
         Sample {
             last_index: last_index.unwrap_or(0),
             applied,
@@ -138,7 +138,7 @@ impl Replica {
         if id == self.node_id() {
             return self.parts.proposer.read_index.get().await;
         }
-        let client = self.parts.peers.client(id, &member, ChannelKind::Heartbeat);
+        let client = self.parts.node.peers.client(id, &member, ChannelKind::Heartbeat);
         // The leader answers only while the stream is open, so `sender` lives to the end.
         let (sender, requests) = mpsc::channel(1);
         let request = Some(Request::ReadIndex(true));

@@ -16,12 +16,10 @@ use crate::membership::REMOVED;
 use crate::membership::bootstrap::NO_LEADER;
 use crate::membership::change_logger::ChangeLogger;
 use crate::stats::LeaderStats;
-use crate::storage::state_store::{MembershipStatus, RaftHandle, SharedState};
+use crate::storage::state_store::MembershipStatus;
 
 pub(crate) struct ConsensusMonitor {
     pub(crate) node: Arc<NodeContext>,
-    pub(crate) raft: RaftHandle,
-    pub(crate) state: SharedState,
     pub(crate) leader: LeaderWatch,
     pub(crate) quorum: Quorum,
     pub(crate) stats: Arc<LeaderStats>,
@@ -33,13 +31,12 @@ impl ConsensusMonitor {
     pub(crate) async fn run(self) {
         let Self {
             node,
-            raft,
-            state,
             leader,
             quorum,
             stats,
             recovered,
         } = self;
+        let (raft, state) = (&node.raft, &node.state);
         let mut metrics = raft.metrics();
         // The newest leader and term, and the newest term in which this node was a candidate.
         let mut newest_leader = None;
@@ -91,7 +88,7 @@ impl ConsensusMonitor {
                 quorum_loss.update(leads && !has_majority);
                 metrics.running_state.clone().err()
             };
-            if quorum_loss.duration() > node.options.timing.election_max && step_down(&node, &raft).await {
+            if quorum_loss.duration() > node.options.timing.election_max && step_down(&node).await {
                 quorum_loss = QuorumLoss::default();
             }
             if let Some(fatal) = fatal

@@ -50,10 +50,10 @@ impl Replica {
     }
 
     fn history_of(&self, member: u64) -> Result<PeerHistoryClient, Status> {
-        let MembershipStatus::Member(found) = self.parts.state.membership_status(member) else {
+        let MembershipStatus::Member(found) = self.parts.node.state.membership_status(member) else {
             return Err(Status::not_found(format!("node {member} is no member")));
         };
-        let client = self.parts.peers.history(member, &found);
+        let client = self.parts.node.peers.history(member, &found);
         client.map_err(|error| Status::unavailable(error.to_string()))
     }
 }

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use brama_proto::internal::history_server::HistoryServer;
 use brama_proto::internal::peer_server::PeerServer;
@@ -20,7 +22,6 @@ use crate::cluster_clock::ClusterClock;
 use crate::consensus::batcher::{Batcher, BatcherTask};
 use crate::consensus::clock_offset;
 use crate::consensus::early_election::EarlyElection;
-use crate::consensus::feature_level::FeatureLevels;
 use crate::consensus::forward_counters::ForwardCounters;
 use crate::consensus::forwarder::{Forwarder, ForwarderTask};
 use crate::consensus::leader::LeaderWatch;
@@ -36,6 +37,7 @@ use crate::consistency::checker::{self, ConsistencyChecker};
 use crate::consistency::log_loss::{AcknowledgedIndexes, LogLossDetector};
 use crate::consistency::quarantine::Quarantine;
 use crate::context::NodeContext;
+use crate::context::introductions::Introductions;
 use crate::environment::Incoming;
 use crate::environment::inbound::InboundConnections;
 use crate::errors::StartError;
@@ -102,52 +104,45 @@ async fn start_parts(options: Options) -> Result<Replica, StartError> {
     let (forwarder, forward_requests) = Forwarder::new();
     let (read_index, waiting_reads) = ReadIndexQueue::new();
     let (publish_leadership, leadership) = watch::channel(Leadership::default());
-    let node = Arc::new(NodeContext::new(
+    let node = Arc::new(NodeContext {
+        raft,
+        log,
+        state,
+        data_dir: DataDirHandle::new(data_dir, options.threads()),
+        clock,
+        peers,
+        introductions: Introductions::new(&options, is_restored),
+        obstacle: Mutex::default(),
         options,
-        identity.incarnation,
+        incarnation: identity.incarnation,
         is_restored,
-        stop.clone(),
-    ));
-    let data_dir = DataDirHandle::new(data_dir, node.options.threads());
+        process_id: rand::random(),
+        closing: CancellationToken::new(),
+        stop,
+        tasks: TaskTracker::new(),
+        failure: watch::Sender::new(None),
+    });
     let leader = LeaderWatch::new(leadership.clone());
-    let quarantine = Arc::new(Quarantine::new(node.clone(), raft.clone(), data_dir.clone()));
-    let feature_levels = FeatureLevels {
-        node: node.clone(),
-        state: state.clone(),
-        peers: peers.clone(),
-    };
+    let quarantine = Arc::new(Quarantine::new(node.clone()));
     let transfers = LeadershipTransfer {
         node: node.clone(),
-        raft: raft.clone(),
-        state: state.clone(),
-        peers: peers.clone(),
         leader: leader.clone(),
     };
     let admin = Arc::new(ClusterAdmin {
-        clock: clock.clone(),
         node: node.clone(),
-        raft: raft.clone(),
-        state: state.clone(),
-        peers: peers.clone(),
         leader: leader.clone(),
         batcher: batcher.clone(),
         forwarder: forwarder.clone(),
         transfers,
-        feature_levels,
         lock: tokio::sync::Mutex::new(()),
     });
     let checker = Arc::new(ConsistencyChecker {
         node: node.clone(),
-        state: state.clone(),
-        clock: clock.clone(),
-        peers: peers.clone(),
         results: CheckResults::default(),
         quarantine,
     });
     let proposer = Proposer {
-        clock: clock.clone(),
         node: node.clone(),
-        state: state.clone(),
         leader: leader.clone(),
         batcher,
         read_index,
@@ -158,39 +153,24 @@ async fn start_parts(options: Options) -> Result<Replica, StartError> {
 
     let batcher_task = BatcherTask {
         queues: batch_queues,
-        raft: raft.clone(),
-        log: log.clone(),
-        clock: clock.clone(),
-        state: state.clone(),
         leadership,
-        stop: stop.clone(),
+        node: node.clone(),
     };
     let forwarder_task = ForwarderTask {
-        node_id: node.id(),
+        node: node.clone(),
         requests: forward_requests,
         leader: leader.subscribe(),
-        peers: peers.clone(),
-        stop: stop.clone(),
     };
-    let read_timeout = node.options.timing.election_max;
-    let reads = read_index::run(waiting_reads, raft.clone(), read_timeout, stop);
+    let reads = read_index::run(waiting_reads, node.clone());
     let early_election = Arc::new(EarlyElection {
         node: node.clone(),
-        raft: raft.clone(),
-        peers: peers.clone(),
         leader: leader.clone(),
         inbound: InboundConnections::default(),
-        gone: parking_lot::Mutex::default(),
+        gone: Mutex::default(),
     });
     let parts = Parts {
         node,
         supervisor,
-        data_dir,
-        raft,
-        log,
-        state,
-        clock,
-        peers,
         quorum,
         leader,
         leadership: publish_leadership,
@@ -239,21 +219,15 @@ impl Parts {
     ) {
         let verifier = PeerVerifier {
             node: self.node.clone(),
-            peers: self.peers.clone(),
-            data_dir: self.data_dir.clone(),
             quarantine: self.checker.quarantine.clone(),
         };
         let history_service = HistoryService {
-            state: self.state.clone(),
             verifier: verifier.clone(),
             handler: self.history.clone(),
         };
         let service = PeerService {
             node: self.node.clone(),
             verifier,
-            raft: self.raft.clone(),
-            log: self.log.clone(),
-            clock: self.clock.clone(),
             quorum: self.quorum.clone(),
             early_election,
             disk: self.disk.subscribe(),
@@ -261,15 +235,12 @@ impl Parts {
             log_loss: LogLossDetector {
                 node: self.node.clone(),
                 acknowledged,
-                log: self.log.clone(),
-                state: self.state.clone(),
                 quarantine: self.checker.quarantine.clone(),
             },
             checker: self.checker.clone(),
             forwarded: ForwardedRequests {
                 batcher: self.proposer.batcher.clone(),
                 read_index: self.proposer.read_index.clone(),
-                state: self.state.clone(),
                 admin: self.admin.clone(),
             },
         };
@@ -282,40 +253,24 @@ impl Parts {
     fn spawn_consensus_tasks(&self) {
         let leader_setup = LeaderSetup {
             node: self.node.clone(),
-            raft: self.raft.clone(),
-            state: self.state.clone(),
-            clock: self.clock.clone(),
-            peers: self.peers.clone(),
-            feature_levels: self.admin.feature_levels.clone(),
         };
         self.spawn("leadership", leader_setup.run(self.leadership.clone()));
         let monitor = ConsensusMonitor {
             node: self.node.clone(),
-            raft: self.raft.clone(),
-            state: self.state.clone(),
             leader: self.leader.clone(),
             quorum: self.quorum.clone(),
             stats: self.leader_stats.clone(),
             recovered: self.recovered.subscribe(),
         };
         self.spawn("consensus monitor", monitor.run());
-        let probe = probe_consensus(
-            self.raft.clone(),
-            self.last_response.clone(),
-            self.node.stop.clone(),
-        );
+        let probe = probe_consensus(self.node.clone(), self.last_response.clone());
         self.spawn("liveness", probe);
-        let recovery = wait_for_recovery(self.raft.clone(), self.recovered.clone(), self.node.stop.clone());
+        let recovery = wait_for_recovery(self.node.clone(), self.recovered.clone());
         self.node
             .tasks
             .spawn(self.supervisor.supervise_until_done("recovery", recovery));
         let bootstrap = Bootstrap {
             node: self.node.clone(),
-            raft: self.raft.clone(),
-            peers: self.peers.clone(),
-            data_dir: self.data_dir.clone(),
-            state: self.state.clone(),
-            clock: self.clock.clone(),
             admin: self.admin.clone(),
         };
         self.node
@@ -324,7 +279,7 @@ impl Parts {
     }
 
     fn spawn_monitors(&self) {
-        let state_hashes = self.state.state_hashes().clone();
+        let state_hashes = self.node.state.state_hashes().clone();
         state_hashes.enable();
         self.spawn(
             "state hashes",
@@ -333,27 +288,18 @@ impl Parts {
         self.spawn("consistency check", self.checker.clone().run());
         let discovery = PeerDiscovery {
             node: self.node.clone(),
-            raft: self.raft.clone(),
-            peers: self.peers.clone(),
             quorum: self.quorum.clone(),
         };
         self.spawn("peer discovery", discovery.run());
         let disk_monitor = DiskMonitor {
             node: self.node.clone(),
-            raft: self.raft.clone(),
-            log: self.log.clone(),
             leader: self.leader.clone(),
             admin: self.admin.clone(),
             quarantine: self.checker.quarantine.clone(),
             disk: self.disk.clone(),
         };
         self.spawn("disk monitor", disk_monitor.run());
-        let clock_offset = clock_offset::run(
-            self.clock.clone(),
-            self.data_dir.clone(),
-            self.leader.clone(),
-            self.node.stop.clone(),
-        );
+        let clock_offset = clock_offset::run(self.node.clone(), self.leader.clone());
         self.spawn("clock offset", clock_offset);
     }
 }

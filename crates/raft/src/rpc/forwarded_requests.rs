@@ -21,7 +21,6 @@ use crate::errors::{AdminError, ProposeError};
 use crate::failpoints::{self, Point};
 use crate::membership::changes::ClusterAdmin;
 use crate::network::rejection::{Rejection, RejectionReason};
-use crate::storage::state_store::SharedState;
 use brama_core::access::TokenId;
 
 /// Cheap to clone.
@@ -29,7 +28,6 @@ use brama_core::access::TokenId;
 pub(crate) struct ForwardedRequests {
     pub(crate) batcher: Batcher,
     pub(crate) read_index: ReadIndexQueue,
-    pub(crate) state: SharedState,
     pub(crate) admin: Arc<ClusterAdmin>,
 }
 
@@ -78,7 +76,7 @@ impl ForwardedRequests {
 
     /// A node that is no member changes nothing but its own membership.
     fn is_allowed(&self, from: u64, request: &Request) -> bool {
-        self.state.is_member(from)
+        self.admin.node.state.is_member(from)
             || match request {
                 Request::Commands(_) => false,
                 Request::ReadIndex(_) => true,
@@ -94,7 +92,7 @@ impl ForwardedRequests {
                 let stopped = || vec![Err(ProposeError::unknown("the leader stopped")); number];
                 let results = results.await.unwrap_or_else(|_| stopped());
                 failpoints::pass(Point::ForwardedAfter);
-                answers(self.state.feature_level(), results)
+                answers(self.admin.node.state.feature_level(), results)
             }
             Work::Commands(number, Err(error)) => answers(FeatureLevel::FIRST, vec![Err(error); number]),
             Work::ReadIndex => match self.read_index.get().await {

@@ -13,7 +13,6 @@ use brama_proto::internal as pb;
 use brama_proto::internal::history_server::History;
 
 use super::peer_verification::PeerVerifier;
-use crate::storage::state_store::SharedState;
 
 /// A stream of responses to another node.
 pub type HistoryStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
@@ -29,7 +28,6 @@ pub type HistoryHandler = Arc<
 /// The gRPC service on the port for nodes.
 pub(crate) struct HistoryService {
     pub(crate) verifier: PeerVerifier,
-    pub(crate) state: SharedState,
     pub(crate) handler: Arc<OnceLock<HistoryHandler>>,
 }
 
@@ -38,7 +36,7 @@ impl HistoryService {
     /// If the request is not from a member, or this node has no history.
     async fn handler_for<T>(&self, request: &Request<T>) -> Result<&HistoryHandler, Status> {
         let from = self.verifier.verify_peer(request).await?.from;
-        if !self.state.is_member(from) {
+        if !self.verifier.node.state.is_member(from) {
             return Err(Status::failed_precondition(format!("node {from} is no member")));
         }
         let missing = || Status::unimplemented("this node has no history");

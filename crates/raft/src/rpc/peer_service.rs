@@ -34,8 +34,7 @@ use crate::network::credentials::PeerIdentity;
 use crate::options::Origin;
 use crate::status::DiskState;
 use crate::storage::formats;
-use crate::storage::log_store::LogHandle;
-use crate::storage::state_store::{IncomingSnapshot, RaftHandle, Snapshot, SnapshotFileError};
+use crate::storage::state_store::{IncomingSnapshot, Snapshot, SnapshotFileError};
 use crate::storage::threads::Threads;
 use crate::types::{AppendRequest, TypeConfig};
 
@@ -48,9 +47,6 @@ type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 pub(crate) struct PeerService {
     pub(crate) node: Arc<NodeContext>,
     pub(crate) verifier: PeerVerifier,
-    pub(crate) raft: RaftHandle,
-    pub(crate) log: LogHandle,
-    pub(crate) clock: ClusterClock,
     pub(crate) quorum: Quorum,
     pub(crate) early_election: Arc<EarlyElection>,
     pub(crate) disk: watch::Receiver<DiskState>,
@@ -123,8 +119,8 @@ impl Peer for PeerService {
     async fn hello(&self, request: Request<pb::HelloRequest>) -> Result<Response<pb::HelloResponse>, Status> {
         self.verifier.check_certificate(&request, None)?;
         let node = &self.node;
-        let cluster = self.verifier.peers.cluster();
-        let (members, has_cluster) = listed_members(node, &self.raft);
+        let cluster = node.peers.cluster();
+        let (members, has_cluster) = listed_members(node);
         node.introductions.note(request.into_inner());
         let mut known_addresses = node.introductions.addresses();
         if let (Origin::Join { seeds }, false) = (&node.options.origin, has_cluster) {
@@ -145,13 +141,13 @@ impl Peer for PeerService {
             has_majority: Some(self.quorum.has_it()),
             known_addresses,
             objection: node.introductions.objection(),
-            wall_time_us: Some(self.clock.wall().as_micros()),
+            wall_time_us: Some(self.node.clock.wall().as_micros()),
         }))
     }
 
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
         let request = self.vote_request(request).await?;
-        let response = self.raft.vote(request).await.map_err(internal)?;
+        let response = self.node.raft.vote(request).await.map_err(internal)?;
         Ok(Response::new(vote_response(&response)))
     }
 
@@ -160,7 +156,7 @@ impl Peer for PeerService {
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteResponse>, Status> {
         let request = self.vote_request(request).await?;
-        let response = self.raft.pre_vote(request).await.map_err(internal)?;
+        let response = self.node.raft.pre_vote(request).await.map_err(internal)?;
         Ok(Response::new(vote_response(&response)))
     }
 
@@ -184,8 +180,8 @@ impl Peer for PeerService {
         if let Some(connection) = request.extensions().get::<PeerConnection>() {
             connection.count_once(|| self.early_election.inbound.count(from));
         }
-        let (node, log, log_loss) = (self.node.clone(), self.log.clone(), self.log_loss.clone());
-        let (clock, quorum) = (self.clock.clone(), self.quorum.clone());
+        let (node, log, log_loss) = (self.node.clone(), self.node.log.clone(), self.log_loss.clone());
+        let (clock, quorum) = (self.node.clock.clone(), self.quorum.clone());
         // The first malformed message ends the stream, and the leader starts a new one.
         let requests = request.into_inner().scan((), move |(), message| {
             let read = message.ok().and_then(|message| {
@@ -213,7 +209,7 @@ impl Peer for PeerService {
                 read
             }
         });
-        let results = self.raft.stream_append(requests).map(|result| match result {
+        let results = self.node.raft.stream_append(requests).map(|result| match result {
             Ok(result) => Ok(append_result_to_pb(result)),
             Err(fatal) => Err(internal(fatal)),
         });
@@ -273,6 +269,7 @@ impl Peer for PeerService {
         }
         let last_index = meta.last_log_id.map_or(0, |last| last.index);
         let response = self
+            .node
             .raft
             .install_full_snapshot(vote, Snapshot { meta, snapshot })
             .await
@@ -281,7 +278,7 @@ impl Peer for PeerService {
         // after a crash this node would lack entries that it had acknowledged. The timeout of the
         // leader ends the wait.
         if response.vote == vote {
-            let durable = self.log.wait_until_durable(last_index);
+            let durable = self.node.log.wait_until_durable(last_index);
             let durable = self.node.stop.run_until_cancelled(durable).await;
             durable.ok_or_else(|| Status::unavailable("the node is stopping"))?;
         }
@@ -302,6 +299,7 @@ impl Peer for PeerService {
             message.last_log_id.map(log_id_from_pb),
         );
         let response = self
+            .node
             .raft
             .handle_transfer_leader(request)
             .await
@@ -355,9 +353,9 @@ impl Peer for PeerService {
     async fn clock(&self, request: Request<pb::ClockRequest>) -> Result<Response<pb::ClockResponse>, Status> {
         self.verifier.verify_peer(&request).await?;
         Ok(Response::new(pb::ClockResponse {
-            live: self.clock.is_live(),
-            cluster_time_us: self.clock.now().as_micros(),
-            wall_time_us: self.clock.wall().as_micros(),
+            live: self.node.clock.is_live(),
+            cluster_time_us: self.node.clock.now().as_micros(),
+            wall_time_us: self.node.clock.wall().as_micros(),
         }))
     }
 

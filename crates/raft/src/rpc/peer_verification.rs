@@ -12,14 +12,10 @@ use crate::environment::PeerConnection;
 use crate::membership::bootstrap::{adopt_cluster, lost_data_advice};
 use crate::network::credentials::PeerIdentity;
 use crate::network::peer_log::Subject;
-use crate::network::peers::Peers;
-use crate::storage::data_dir::DataDirHandle;
 
 #[derive(Clone)]
 pub(crate) struct PeerVerifier {
     pub(crate) node: Arc<NodeContext>,
-    pub(crate) peers: Peers,
-    pub(crate) data_dir: DataDirHandle,
     pub(crate) quarantine: Arc<Quarantine>,
 }
 
@@ -65,7 +61,12 @@ impl PeerVerifier {
             },
         };
         let sender = from.unwrap_or_default();
-        if self.peers.log.is_new(sender, Subject::OtherCertificate, &problem) {
+        if self
+            .node
+            .peers
+            .log
+            .is_new(sender, Subject::OtherCertificate, &problem)
+        {
             tracing::warn!("refused a request on the port for nodes: {problem}");
         }
         Err(Status::unauthenticated(problem))
@@ -80,7 +81,7 @@ impl PeerVerifier {
         if peer.to != me {
             return rejected(format!("this is node {me}, not node {}", peer.to));
         }
-        let own_cluster = self.peers.cluster();
+        let own_cluster = self.node.peers.cluster();
         if peer.incarnation != self.node.incarnation {
             if own_cluster.is_none() {
                 let evidence = format!(
@@ -97,7 +98,12 @@ impl PeerVerifier {
             Some(cluster) if cluster == peer.cluster => Ok(()),
             Some(cluster) => {
                 let text = format!("node {me} belongs to cluster {cluster}, not to {}", peer.cluster);
-                if self.peers.log.is_new(peer.from, Subject::OtherCluster, &text) {
+                if self
+                    .node
+                    .peers
+                    .log
+                    .is_new(peer.from, Subject::OtherCluster, &text)
+                {
                     tracing::warn!(
                         "rejecting requests of node {} from another cluster ({text}): check the addresses of other nodes in the \
                          configuration of both",
@@ -106,7 +112,7 @@ impl PeerVerifier {
                 }
                 rejected(text)
             }
-            None => adopt_cluster(&self.data_dir, &self.peers, peer.cluster)
+            None => adopt_cluster(&self.node, peer.cluster)
                 .await
                 .map_err(|error| Status::internal(error.to_string())),
         }

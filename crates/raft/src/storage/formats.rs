@@ -239,6 +239,7 @@ impl TryFrom<SnapshotMeta> for types::SnapshotMeta {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::types::Incarnation;
 
     fn membership() -> OpenraftMembership {
         let member = |id: u64| types::Member {

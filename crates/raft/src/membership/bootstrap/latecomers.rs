@@ -23,12 +23,12 @@ const STAND_IN_AFTER: Duration = Duration::from_secs(10);
 impl Bootstrap {
     /// Returns when no node of the roster is missing, or after [`PATIENCE`].
     pub(super) async fn admit_latecomers(&self, roster: &Roster) {
-        let began = Instant::now();
+        let (began, peers) = (Instant::now(), &self.node.peers);
         // Nodes that an operator removes stay in these sets, so they leave no empty place.
         let (mut voters, mut members) = (BTreeSet::new(), BTreeSet::new());
         let mut wanted = BTreeSet::new();
         while began.elapsed() < PATIENCE {
-            let stored = self.state.membership();
+            let stored = self.node.state.membership();
             voters.extend(stored.membership().voter_ids());
             members.extend(stored.membership().nodes().map(|(id, _)| *id));
             if roster.missing(&voters, &members).is_empty() && wanted.is_subset(&voters) {
@@ -36,10 +36,10 @@ impl Bootstrap {
             }
             let mut survey = self.survey(roster.addresses()).await;
             survey.nodes.retain(|(_, peer)| {
-                let other = peer.cluster.filter(|_| peer.cluster != self.peers.cluster());
+                let other = peer.cluster.filter(|_| peer.cluster != peers.cluster());
                 let id = peer.node_id;
                 if let Some(other) = other.filter(|_| !members.contains(&id))
-                    && self.peers.log.is_new(id, Subject::OldData, &other.to_string())
+                    && peers.log.is_new(id, Subject::OldData, &other.to_string())
                 {
                     tracing::warn!(
                         "node {id} is left out of the restored cluster: it has the data of cluster {other}"

@@ -41,7 +41,7 @@ impl Bootstrap {
     /// point up to the creation.
     pub(super) async fn restore_cluster(&self) {
         let read_plan = |_| async {
-            let plan = self.data_dir.write(|data_dir| data_dir.restore_plan()).await;
+            let plan = self.node.data_dir.write(|data_dir| data_dir.restore_plan()).await;
             plan.map(Some).map_err(rejected)
         };
         let plan = self.repeat(read_plan).await;
@@ -83,7 +83,7 @@ impl Bootstrap {
         mut roster: Roster,
         majority_since: &Mutex<Option<Instant>>,
     ) -> Result<Option<Roster>, Problem> {
-        if self.state.membership().log_id().is_none() {
+        if self.node.state.membership().log_id().is_none() {
             let survey = self.survey(roster.addresses()).await;
             let since = majority_since.lock().take();
             self.check_empty(&survey, plan)?;
@@ -111,18 +111,20 @@ impl Bootstrap {
             let is_alone = voters.len() == 1;
             let snapshot = self.first_snapshot(plan.clone(), &survey, voters).await?;
             let vote = Vote::new_committed(FIRST_TERM, NO_LEADER);
-            self.raft
+            self.node
+                .raft
                 .install_full_snapshot(vote, snapshot)
                 .await
                 .map_err(rejected)?;
             if is_alone {
                 // Otherwise it would wait for the lease of a leader that does not exist.
-                self.raft.trigger().elect(false).await.map_err(rejected)?;
+                self.node.raft.trigger().elect(false).await.map_err(rejected)?;
             }
-            let revision = self.state.read(|machine| machine.revision());
+            let revision = self.node.state.read(|machine| machine.revision());
             tracing::info!(revision, "creating a new cluster from the restored state");
         }
-        let removed = self.data_dir.write(|data_dir| data_dir.remove_restored_state());
+        let data_dir = &self.node.data_dir;
+        let removed = data_dir.write(|data_dir| data_dir.remove_restored_state());
         removed.await.map_err(rejected)?;
         Ok(Some(roster))
     }
@@ -137,7 +139,7 @@ impl Bootstrap {
             let id = peer.node_id;
             let start_empty = format!("stop node {id}, move its data directory away, and start it again");
             // A node can have the id of this node's cluster already, without its state.
-            let problem = match peer.cluster.filter(|_| peer.cluster != self.peers.cluster()) {
+            let problem = match peer.cluster.filter(|_| peer.cluster != self.node.peers.cluster()) {
                 Some(_) if peer.is_restored => {
                     format!("has a restored state, too. Restore only one node: {start_empty}")
                 }
@@ -189,8 +191,8 @@ impl Bootstrap {
         };
         // As after any outage of the whole cluster, one wrong clock must end no timer early.
         let clocks = survey.peers().filter_map(|peer| peer.wall_time);
-        let start = median(&mut clocks.chain([self.clock.wall()]).collect::<Vec<_>>());
-        let written = self.data_dir.write(move |data_dir| {
+        let start = median(&mut clocks.chain([self.node.clock.wall()]).collect::<Vec<_>>());
+        let written = self.node.data_dir.write(move |data_dir| {
             Ok(data_dir.restored_state()?.map(|state| {
                 let lost_after = plan.lost_after_us.map(ClusterTime::from_micros);
                 let state = state.with_restore_event(&plan.reason, lost_after, start);
