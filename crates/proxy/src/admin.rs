@@ -24,7 +24,6 @@ use crate::metrics::{self, Shown};
 pub(crate) const MAX_CONNECTIONS: usize = 32;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Answers one request.
 pub(crate) async fn serve(
     stream: TcpStream,
     circuits: impl Fn() -> BTreeMap<CircuitName, Shown>,

@@ -49,7 +49,6 @@ pub(crate) struct Guard {
 }
 
 /// An admitted request. Dropping it reports what is known: the status, or else nothing.
-#[derive(Debug)]
 pub(crate) struct Call {
     pub(crate) guard: Arc<Guard>,
     /// `None` once the outcome is reported.
@@ -71,7 +70,6 @@ pub(crate) struct Call {
     has_outlasted_pause: bool,
 }
 
-#[derive(Debug)]
 enum Known {
     Nothing,
     /// The caller has stopped waiting for the upstream.
@@ -99,12 +97,8 @@ impl Guard {
 
     /// Registers the circuit. That need not succeed, so the proxy also starts without the cluster.
     pub(crate) async fn register(&self) -> Result<(), Box<Error>> {
-        match timeout(
-            REGISTER_TIMEOUT,
-            self.circuit.keep_policy().register(Policy::new().adaptive(true)),
-        )
-        .await
-        {
+        let circuit = self.circuit.keep_policy();
+        match timeout(REGISTER_TIMEOUT, circuit.register(Policy::new().adaptive(true))).await {
             Ok(Err(error @ Error::InvalidArgument { .. })) if self.circuit.name().validate().is_err() => {
                 return Err(error.into());
             }
@@ -115,11 +109,6 @@ impl Guard {
             Ok(Ok(_)) | Err(_) => {}
         }
         Ok(())
-    }
-
-    /// Whether the cluster has refused the circuit, so that the offline breaker decides.
-    pub(crate) fn is_refused(&self) -> bool {
-        self.circuit.is_refused()
     }
 
     /// Admits a request, or returns its rejection. `slot`: `None` at the cap on running calls.
@@ -193,7 +182,6 @@ impl Call {
         self.guard.redirects.add(target, &mut self.permit);
     }
 
-    /// The head of the response has arrived.
     pub(crate) fn on_head(
         &mut self,
         status: StatusCode,
@@ -204,7 +192,7 @@ impl Call {
         if status.as_u16() >= 400 {
             self.known = Known::Error(Box::new((status, headers.clone(), Vec::new())));
             self.due_at = Some(now + URGENT_OUTCOME);
-            return self.stop_timing();
+            return self.permit.iter_mut().for_each(OwnedPermit::stop_timing);
         }
         self.events = Events::of(headers);
         if !has_length {
@@ -212,12 +200,11 @@ impl Call {
         }
         // Such a stream waits for its next event, and not in a queue.
         if self.are_normal(now) {
-            self.stop_timing();
+            self.permit.iter_mut().for_each(OwnedPermit::stop_timing);
             self.ends_at_first_item = self.permit.as_ref().is_some_and(OwnedPermit::is_probe);
         }
     }
 
-    /// A piece of the body has arrived.
     pub(crate) fn on_data(&mut self, data: &[u8], is_last: bool) {
         self.has_data = true;
         self.on_answer();
@@ -341,12 +328,6 @@ impl Call {
     fn are_normal(&self, now: Instant) -> bool {
         self.stream
             .is_some_and(|stream| self.guard.stream_pauses.are_normal(stream, now))
-    }
-
-    fn stop_timing(&mut self) {
-        if let Some(permit) = &mut self.permit {
-            permit.stop_timing();
-        }
     }
 
     /// A failed status says more than the cut of its body.

@@ -10,11 +10,8 @@
 //!                                   guard ──► the client ──► the cluster
 //! ```
 //!
-//! Each connection of a caller has one task and one timer, and so no request needs either. Each
-//! connection to the upstream has one task.
-//!
-//! A reload builds all dependencies again, and then replaces them at once. Listeners and
-//! connections stay. A request ends with the dependency with which it has begun.
+//! "Path of a proxied request" in ARCHITECTURE.md follows a request through the modules. Each
+//! connection has one task, and that of a caller also one timer, so no request needs either.
 
 // From the lowest layer to the highest. A module imports only those before it.
 mod limits;

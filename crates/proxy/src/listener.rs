@@ -7,7 +7,6 @@ use tokio::net::{TcpListener, TcpSocket};
 
 use crate::settings::StartError;
 
-/// Connections that wait to be accepted.
 const BACKLOG: u32 = 4096;
 
 pub(crate) struct Listener {

@@ -110,43 +110,28 @@ pub(crate) fn page(circuits: &BTreeMap<CircuitName, Shown>, is_connected: bool) 
     family("rejections_total", "Rejected calls, by their cause.", &|it| {
         by("cause", &causes(), &it.metrics.rejections)
     });
-    family(
-        "fallbacks_total",
-        "Rejected calls that a fallback has taken.",
-        &|it| {
-            let sample = |(to, count): (&CircuitName, &u64)| {
-                (format!(",upstream=\"{}\"", escaped(&to.to_string())), *count)
-            };
-            it.metrics.fallbacks.lock().iter().map(sample).collect()
-        },
-    );
-    family(
-        "errors_total",
-        "Error responses that the proxy has made itself.",
-        &|it| {
-            by(
-                "error",
-                &Kind::ALL.map(|kind| kind.status_and_code().1),
-                &it.metrics.errors,
-            )
-        },
-    );
+    let help = "Rejected calls that a fallback has taken.";
+    family("fallbacks_total", help, &|it| {
+        let sample = |(to, count): (&CircuitName, &u64)| {
+            (format!(",upstream=\"{}\"", escaped(&to.to_string())), *count)
+        };
+        it.metrics.fallbacks.lock().iter().map(sample).collect()
+    });
+    let help = "Error responses that the proxy has made itself.";
+    let codes = Kind::ALL.map(|kind| kind.status_and_code().1);
+    family("errors_total", help, &|it| {
+        by("error", &codes, &it.metrics.errors)
+    });
     family("connections", "Open connections of callers.", &|it| {
         one(it.metrics.connections.load(Relaxed))
     });
     family("running_calls", "Admitted calls without an outcome.", &|it| {
         one(it.metrics.running_calls.load(Relaxed))
     });
-    family(
-        "cluster_connected",
-        "Whether the proxy reaches a cluster that can decide.",
-        &|_| one(is_connected.into()),
-    );
-    family(
-        "circuit_refused",
-        "Whether the cluster has refused the circuit.",
-        &|it| one(it.is_refused.into()),
-    );
+    let help = "Whether the proxy reaches a cluster that can decide.";
+    family("cluster_connected", help, &|_| one(is_connected.into()));
+    let help = "Whether the cluster has refused the circuit.";
+    family("circuit_refused", help, &|it| one(it.is_refused.into()));
     page
 }
 

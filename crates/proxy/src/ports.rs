@@ -166,7 +166,6 @@ impl Ports {
         open.map(|connection| connection.task.abort()).count()
     }
 
-    /// Frees what has ended or expired.
     pub(crate) fn tidy(&mut self) {
         for port in &mut self.ports {
             port.forget_ended();
@@ -194,7 +193,7 @@ impl Ports {
                         metrics: route.metrics.clone(),
                         is_refused: false,
                     });
-                shown.is_refused |= route.guard.is_refused();
+                shown.is_refused |= route.guard.circuit.is_refused();
             }
         }
         circuits

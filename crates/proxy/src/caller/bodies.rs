@@ -107,7 +107,7 @@ impl Download {
                 let pool = &state.fallback.as_ref().unwrap_or(&state.shared).pool;
                 pool.give_back(relay.link, relay.keep_alive);
             }
-            Uploaded::Part if relay.is_success => state.last_upload = Some(relay.link.into_task()),
+            Uploaded::Part if relay.is_success => state.last_upload = Some(relay.link.task),
             Uploaded::Nothing | Uploaded::Part | Uploaded::Broken => {}
         }
     }

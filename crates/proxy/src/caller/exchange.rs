@@ -41,15 +41,8 @@ pub(super) fn respond(
     async move {
         let result = {
             let mut work = pin!(forward(&shared, &state, &start, request));
-            let expired = || {
-                state
-                    .lock()
-                    .expired
-                    .take()
-                    .map_or(Poll::Pending, |problem| Poll::Ready(Err(problem)))
-            };
             poll_fn(|cx| match work.as_mut().poll(cx) {
-                Poll::Pending => expired(),
+                Poll::Pending => (state.lock().expired.take().map(Err)).map_or(Poll::Pending, Poll::Ready),
                 result => result,
             })
             .await

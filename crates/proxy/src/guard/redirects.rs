@@ -18,7 +18,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// A caller that follows a redirect does so within this time.
 const FOLLOW_WITHIN: Duration = Duration::from_secs(1);
-/// The most redirects that wait for their next request.
 const MAX_WAITING: usize = 256;
 
 #[derive(Debug, Default)]

@@ -28,7 +28,6 @@ impl StreamPauses {
         *self.0[stream as usize].lock() = Some(now);
     }
 
-    /// Whether such streams normally pause for longer than the timeout.
     pub(crate) fn are_normal(&self, stream: Stream, now: Instant) -> bool {
         (self.0[stream as usize].lock()).is_some_and(|at| now < at + PAUSE_MEMORY)
     }

@@ -95,11 +95,7 @@ pub(crate) fn divide(
     };
     append(for_hyper, [head.method, line]);
 
-    let connection = head
-        .headers
-        .iter()
-        .filter(|header| header.name.eq_ignore_ascii_case("connection"));
-    let named: Vec<_> = connection.flat_map(|header| items(header.value)).collect();
+    let named: Vec<_> = head.values("connection").flat_map(items).collect();
     let is_named = |name: &str| named.iter().any(|own| own.eq_ignore_ascii_case(name.as_bytes()));
     if is_named("close") {
         for_hyper.extend(b"Connection: close\r\n");
@@ -109,11 +105,7 @@ pub(crate) fn divide(
     let is_replaced =
         |name: &str| (own_headers.iter()).any(|(own, _)| own.as_str().eq_ignore_ascii_case(name));
     let is_dropped = |name: &str| is_named(name) || is_replaced(name);
-    let all_cookies = head
-        .headers
-        .iter()
-        .filter(|header| header.name.eq_ignore_ascii_case("cookie"));
-    let all_cookies = all_cookies.map(|header| header.value);
+    let all_cookies = head.values("cookie");
     let has_receipts = !is_dropped("cookie") && all_cookies.clone().any(cookies::has_receipt);
     let (mut wants_trailers, mut has_login) = (false, false);
     for Header { name, value } in head.headers {

@@ -3,8 +3,6 @@
 //! The bytes go to the caller at once. This reads a copy, and keeps only the start of the current
 //! line and event. The format is section 9.2.6 of the HTML standard.
 
-use std::fmt;
-
 use http::HeaderMap;
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use miniz_oxide::inflate::stream::{InflateState, inflate};
@@ -95,12 +93,6 @@ impl Events {
     pub(crate) fn end(mut self) -> Seen {
         self.parser.read(b"\r\r");
         self.parser.seen
-    }
-}
-
-impl fmt::Debug for Events {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Events").finish_non_exhaustive()
     }
 }
 

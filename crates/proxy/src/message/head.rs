@@ -18,6 +18,14 @@ pub(crate) struct Head<'a> {
     pub(crate) body: Body,
 }
 
+impl<'a> Head<'a> {
+    /// The values of all headers with this name.
+    pub(crate) fn values(&self, name: &'static str) -> impl Iterator<Item = &'a [u8]> + Clone + use<'a> {
+        let all = self.headers.iter();
+        all.filter_map(move |header| header.name.eq_ignore_ascii_case(name).then_some(header.value))
+    }
+}
+
 /// Whether a method can have this byte.
 pub(crate) fn is_token(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte)

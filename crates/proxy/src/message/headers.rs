@@ -7,7 +7,6 @@ use http::header::{self, HeaderMap, HeaderName};
 
 /// Only a rejection has this header.
 pub(crate) const REJECTED: HeaderName = HeaderName::from_static("brama-rejected");
-/// The circuit of a rejection.
 pub(crate) const CIRCUIT: HeaderName = HeaderName::from_static("brama-circuit");
 /// Why a rejection with the cause `shedding` has happened.
 pub(crate) const SHEDDING_CAUSE: HeaderName = HeaderName::from_static("brama-shedding-cause");
@@ -28,7 +27,6 @@ pub(crate) fn items(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii)
 }
 
-/// Whether a header of this name lists `item`.
 pub(crate) fn lists(headers: &HeaderMap, name: HeaderName, item: &str) -> bool {
     let mut all = headers
         .get_all(name)
@@ -86,11 +84,7 @@ pub(crate) fn is_private(name: &str) -> bool {
 pub(crate) fn block(first_line: &str, headers: &HeaderMap) -> Vec<u8> {
     let mut bytes = [first_line.as_bytes(), b"\r\n"].concat();
     for (name, value) in headers {
-        bytes.extend(
-            [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"]
-                .into_iter()
-                .flatten(),
-        );
+        bytes.extend([name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"].concat());
     }
     bytes.extend(b"\r\n");
     bytes

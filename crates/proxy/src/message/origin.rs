@@ -41,7 +41,6 @@ pub enum OriginError {
     Extra,
 }
 
-/// Where a request goes.
 #[derive(Debug)]
 pub(crate) struct Target<'a> {
     /// The path and the query for the upstream, in two parts.

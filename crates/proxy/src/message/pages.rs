@@ -30,13 +30,7 @@ impl Door<'_> {
         if self.allows_pages {
             return Ok(());
         }
-        let value = |name: &str| {
-            let header = head
-                .headers
-                .iter()
-                .find(|header| header.name.eq_ignore_ascii_case(name));
-            header.map(|header| header.value)
-        };
+        let value = |name| head.values(name).next();
         let host = value("host").unwrap_or_default();
         let is_known = |aliases: &[String]| {
             let name = name_of(host);

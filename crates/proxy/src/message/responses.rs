@@ -13,7 +13,6 @@ const WITHOUT_END_SECS: u64 = 5;
 /// Programs sleep for the advice, and the early end of a long mode could not wake them.
 const MAX_ADVICE_SECS: u64 = 60;
 
-/// Why a request was not sent.
 pub(crate) struct Rejection {
     pub(crate) circuit: CircuitName,
     pub(crate) cause: &'static str,

@@ -33,7 +33,6 @@ impl Screen {
         self.input.extend_from_slice(bytes);
     }
 
-    /// The number of bytes that wait.
     pub(crate) fn waiting(&self) -> usize {
         self.input.len()
     }

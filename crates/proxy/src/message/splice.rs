@@ -29,7 +29,6 @@ impl Splice {
         self.inserted.len()
     }
 
-    /// Writes the inserted bytes.
     pub(crate) fn poll_drain(
         &mut self,
         mut write: impl FnMut(&[u8]) -> Poll<io::Result<usize>>,

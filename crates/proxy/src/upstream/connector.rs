@@ -1,12 +1,10 @@
 //! Opens connections. It knows only the upstream's address, so no request can go elsewhere.
 
-use std::error::Error;
 use std::fmt::Display;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use brama_tunnel::ForwardProxy;
-use http_body::Body;
 use tokio::net::TcpStream;
 
 use crate::message::origin::Origin;
@@ -14,7 +12,7 @@ use crate::problem::{Kind, Problem};
 use crate::settings::Settings;
 use crate::upstream::dialer::Dialer;
 use crate::upstream::forward_proxy::Way;
-use crate::upstream::link::{Link, begin, no_connection};
+use crate::upstream::link::{Link, RequestBody, begin, no_connection};
 use crate::upstream::tls::Tls;
 
 /// The kernel would take megabytes of an upload. The timeout would then begin long before a slow
@@ -49,27 +47,18 @@ impl Connector {
 
     /// Each connection resolves the upstream's name again. It has a limit of its own, because the
     /// timeout of an upload begins only at its end.
-    pub(super) async fn connect<B>(&self) -> Result<Link<B>, Problem>
-    where
-        B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
-    {
+    pub(super) async fn connect<B: RequestBody>(&self) -> Result<Link<B>, Problem> {
         let limit = self.timeout;
         let late =
             |_| Kind::UpstreamTimeout.because(format!("cannot connect to the upstream within {limit:?}"));
         tokio::time::timeout(limit, self.open()).await.map_err(late)?
     }
 
-    async fn open<B>(&self) -> Result<Link<B>, Problem>
-    where
-        B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
-    {
+    async fn open<B: RequestBody>(&self) -> Result<Link<B>, Problem> {
+        let (host, port) = (self.upstream.host(), self.upstream.port);
         let stream = match &self.forward_proxy {
             Some(proxy) => self.tunnel(proxy).await?,
-            None => (self
-                .dialer
-                .connect(self.upstream.host(), self.upstream.port)
-                .await)
-                .map_err(|error| no_connection(&error))?,
+            None => (self.dialer.connect(host, port).await).map_err(|error| no_connection(&error))?,
         };
         if self.is_own(&stream) {
             return Err(Kind::Loop.because("the upstream of this proxy is the proxy itself"));
@@ -91,18 +80,10 @@ impl Connector {
                 "cannot connect to the upstream through the forward proxy {host}:{port}: {cause}"
             ))
         };
-        let mut stream = self
-            .dialer
-            .connect(host, port)
-            .await
-            .map_err(|error| failed(&error))?;
-        match proxy
-            .tunnel(&mut stream, self.upstream.host(), self.upstream.port)
-            .await
-        {
-            Ok(()) => Ok(stream),
-            Err(error) => Err(failed(&format_args!("it {error}"))),
-        }
+        let mut stream = (self.dialer.connect(host, port).await).map_err(|error| failed(&error))?;
+        let opened = proxy.tunnel(&mut stream, self.upstream.host(), self.upstream.port);
+        (opened.await).map_err(|error| failed(&format_args!("it {error}")))?;
+        Ok(stream)
     }
 
     fn is_own(&self, stream: &TcpStream) -> bool {

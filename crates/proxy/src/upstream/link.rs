@@ -16,26 +16,23 @@ use crate::limits::MAX_HEAD_BYTES;
 use crate::problem::{Kind, Problem};
 use crate::upstream::socket::{Output, Socket};
 
+/// A body that hyper can send from the task of a connection.
+pub(crate) trait RequestBody: Body<Data: Send, Error: Into<BoxError>> + Send + 'static {}
+impl<B: Body<Data: Send, Error: Into<BoxError>> + Send + 'static> RequestBody for B {}
+
+type BoxError = Box<dyn Error + Send + Sync>;
+
 /// A connection for requests with the body `B`. Dropping it closes the connection.
 pub(crate) struct Link<B> {
     pub(super) sender: SendRequest<B>,
     pub(super) output: Arc<Mutex<Output>>,
-    task: AbortOnDropHandle<()>,
+    /// Without the rest of the link, it ends when the current request is written.
+    pub(crate) task: AbortOnDropHandle<()>,
 }
 
-impl<B> Link<B> {
-    /// Takes no further request. The task ends when the current one is written.
-    pub(crate) fn into_task(self) -> AbortOnDropHandle<()> {
-        self.task
-    }
-}
-
-pub(super) async fn begin<B>(
+pub(super) async fn begin<B: RequestBody>(
     stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
-) -> Result<Link<B>, Problem>
-where
-    B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
-{
+) -> Result<Link<B>, Problem> {
     let output = Arc::<Mutex<Output>>::default();
     let socket = Socket {
         stream,

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Request, Response};
-use http_body::Body;
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -19,7 +18,7 @@ use crate::message::division::{HeadStart, PLAIN_LINE};
 use crate::problem::{Kind, Problem};
 use crate::upstream::connector::Connector;
 use crate::upstream::encrypted::Renegotiation;
-use crate::upstream::link::Link;
+use crate::upstream::link::{Link, RequestBody};
 use crate::upstream::socket::Output;
 
 pub(crate) struct Pool<B> {
@@ -28,10 +27,7 @@ pub(crate) struct Pool<B> {
     free: Mutex<VecDeque<(Link<B>, Instant)>>,
 }
 
-impl<B> Pool<B>
-where
-    B: Body<Data: Send, Error: Into<Box<dyn Error + Send + Sync>>> + Send + 'static,
-{
+impl<B: RequestBody> Pool<B> {
     pub(crate) fn new(connector: Connector) -> Self {
         Self {
             connector,
@@ -80,7 +76,6 @@ where
         self.free.lock().push_back((link, Instant::now() + life));
     }
 
-    /// Closes the connections that were unused for too long.
     pub(crate) fn close_expired(&self) {
         let now = Instant::now();
         self.free
