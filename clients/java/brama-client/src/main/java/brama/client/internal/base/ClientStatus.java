@@ -25,17 +25,6 @@ public final class ClientStatus {
     return standalone || closed;
   }
 
-  /** Returns whether the client is closed, or the JVM exits. */
-  public boolean isEnding() {
-    try {
-      // A running thread is no hook, so this removes nothing. Only its refusal shows the exit.
-      Runtime.getRuntime().removeShutdownHook(Thread.currentThread());
-      return closed;
-    } catch (IllegalStateException exiting) {
-      return true;
-    }
-  }
-
   /** Counts and logs outcomes that the cluster will never get. */
   public void drop(long count, String cause) {
     if (count > 0) {
