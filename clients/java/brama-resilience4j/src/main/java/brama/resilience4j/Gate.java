@@ -13,17 +13,7 @@ import java.util.concurrent.ExecutionException;
 import org.jspecify.annotations.Nullable;
 
 /** Decides about the calls of a breaker. It never lets an event loop wait. */
-final class Gate {
-  private final Circuit circuit;
-  private final Tracker tracker;
-  private final Probes probes;
-
-  Gate(Circuit circuit, Tracker tracker, Probes probes) {
-    this.circuit = circuit;
-    this.tracker = tracker;
-    this.probes = probes;
-  }
-
+record Gate(Circuit circuit, Tracker tracker, Probes probes) {
   /**
    * Waits for the cluster as the client does, except on an event loop.
    *

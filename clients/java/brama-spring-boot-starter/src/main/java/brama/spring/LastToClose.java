@@ -9,13 +9,8 @@ import org.springframework.context.event.ContextClosedEvent;
  * Makes Spring close the client after all other beans. An executor that finishes its tasks makes
  * guarded calls while it is destroyed, and Spring cannot know that they need the client.
  */
-final class LastToClose implements ApplicationListener<ContextClosedEvent> {
-  private final ConfigurableListableBeanFactory beans;
-
-  LastToClose(ConfigurableListableBeanFactory beans) {
-    this.beans = beans;
-  }
-
+record LastToClose(ConfigurableListableBeanFactory beans)
+    implements ApplicationListener<ContextClosedEvent> {
   @Override
   public void onApplicationEvent(ContextClosedEvent event) {
     for (String client : beans.getBeanNamesForType(BramaClient.class, false, false)) {

@@ -12,17 +12,8 @@ import org.jspecify.annotations.Nullable;
  * lock. See "Offline" in docs/internals/protocol.md.
  */
 @SuppressWarnings("ReferenceEquality") // The breaker knows its probe by identity.
-final class OfflineRecorder {
-  private final GateState gate;
-  private final ReportBuffer buffer;
-  private final ConsecutiveFailures consecutiveFailures;
-
-  OfflineRecorder(GateState gate, ReportBuffer buffer, ConsecutiveFailures consecutiveFailures) {
-    this.gate = gate;
-    this.buffer = buffer;
-    this.consecutiveFailures = consecutiveFailures;
-  }
-
+record OfflineRecorder(
+    GateState gate, ReportBuffer buffer, ConsecutiveFailures consecutiveFailures) {
   /** The shadow breaker also counts while the client is online, to be ready when it is not. */
   void feedShadow(long count, boolean failed, long now) {
     if (failed) {
