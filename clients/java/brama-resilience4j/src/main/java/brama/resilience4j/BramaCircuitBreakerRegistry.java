@@ -6,7 +6,6 @@ import static java.util.Objects.requireNonNull;
 import brama.client.BramaClient;
 import brama.client.Circuit;
 import brama.client.CircuitBuilder;
-import brama.client.CircuitName;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
 import io.github.resilience4j.circuitbreaker.CircuitBreakerConfig;
@@ -227,12 +226,7 @@ public final class BramaCircuitBreakerRegistry
       }
       circuit = builder.build();
     } catch (IllegalArgumentException refusal) {
-      LOG.log(
-          Level.WARNING,
-          "CircuitBreaker '"
-              + new CircuitName("", name)
-              + "' stays local: "
-              + refusal.getMessage());
+      LOG.log(Level.WARNING, Logging.label(name) + " stays local: " + refusal.getMessage());
       return CircuitBreaker.of(name, config, tags);
     }
     boolean ownRules = choice == Sharing.SHARED;
@@ -267,13 +261,8 @@ public final class BramaCircuitBreakerRegistry
   /** Many breakers can have one configuration, so the warning names only the first. */
   private void warnOnce(String name, String problem) {
     if (warnings.add(problem)) {
-      LOG.log(
-          Level.WARNING,
-          "CircuitBreaker '"
-              + new CircuitName("", name)
-              + "', and any other with this setting: "
-              + problem
-              + ".");
+      String subject = Logging.label(name) + ", and any other with this setting: ";
+      LOG.log(Level.WARNING, subject + problem + ".");
     }
   }
 

@@ -4,7 +4,6 @@ import static brama.resilience4j.Logging.LOG;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import brama.client.Circuit;
-import brama.client.CircuitName;
 import brama.client.Mode;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker;
 import io.github.resilience4j.circuitbreaker.CircuitBreaker.State;
@@ -116,14 +115,8 @@ final class Commands {
               }
               if (error != null) {
                 Throwable cause = error instanceof CompletionException ? error.getCause() : error;
-                LOG.log(
-                    Level.WARNING,
-                    "CircuitBreaker '"
-                        + new CircuitName("", name)
-                        + "' is "
-                        + target
-                        + " only in this process: "
-                        + cause);
+                String subject = Logging.label(name) + " is " + target;
+                LOG.log(Level.WARNING, subject + " only in this process: " + cause);
               }
               return target;
             });

@@ -12,6 +12,7 @@ import java.math.RoundingMode;
 import java.time.Clock;
 import java.time.Duration;
 import java.util.function.Consumer;
+import java.util.function.Function;
 
 /** Translates a configuration of Resilience4j into a policy that the cluster accepts. */
 final class Policies {
@@ -63,27 +64,19 @@ final class Policies {
   }
 
   private Policy shedding() {
-    ignoredByShedding(
-        "failureRateThreshold",
-        config.getFailureRateThreshold() != DEFAULTS.getFailureRateThreshold());
-    ignoredByShedding(
-        "slowCallRateThreshold",
-        config.getSlowCallRateThreshold() != DEFAULTS.getSlowCallRateThreshold());
-    ignoredByShedding(
-        "slidingWindowSize", config.getSlidingWindowSize() != DEFAULTS.getSlidingWindowSize());
-    ignoredByShedding(
-        "slidingWindowType", config.getSlidingWindowType() != DEFAULTS.getSlidingWindowType());
-    ignoredByShedding(
-        "minimumNumberOfCalls",
-        config.getMinimumNumberOfCalls() != DEFAULTS.getMinimumNumberOfCalls());
+    ignoredByShedding("failureRateThreshold", CircuitBreakerConfig::getFailureRateThreshold);
+    ignoredByShedding("slowCallRateThreshold", CircuitBreakerConfig::getSlowCallRateThreshold);
+    ignoredByShedding("slidingWindowSize", CircuitBreakerConfig::getSlidingWindowSize);
+    ignoredByShedding("slidingWindowType", CircuitBreakerConfig::getSlidingWindowType);
+    ignoredByShedding("minimumNumberOfCalls", CircuitBreakerConfig::getMinimumNumberOfCalls);
     Policy policy = Policy.empty().adaptive(true);
     return limitsSlowCalls()
         ? policy.slowCallDuration(bounded(config.getSlowCallDurationThreshold()))
         : policy;
   }
 
-  private void ignoredByShedding(String setting, boolean isSet) {
-    if (isSet) {
+  private void ignoredByShedding(String setting, Function<CircuitBreakerConfig, Object> getter) {
+    if (!getter.apply(config).equals(getter.apply(DEFAULTS))) {
       warn.accept(setting + " applies only to the metrics of an adaptive breaker");
     }
   }
