@@ -90,11 +90,8 @@ public final class Load {
   /** Returns the calls that wait for an answer, also those that have lost their slots. */
   long unanswered(long now) {
     advance(now);
-    long sum = young.attached() + old.attached();
-    for (Cohort cohort : overdue) {
-      sum += cohort.attached();
-    }
-    return Math.max(sum, 0);
+    long withoutSlot = overdue.stream().mapToLong(Cohort::attached).sum();
+    return Math.max(young.attached() + old.attached() + withoutSlot, 0);
   }
 
   private long knownTimeout() {

@@ -96,13 +96,7 @@ final class ReasonParts {
   }
 
   private static <T> void addFirst(StringJoiner parts, List<T> sources, Function<T, String> read) {
-    for (T source : sources) {
-      String part = read.apply(source);
-      if (!part.isEmpty()) {
-        parts.add(part);
-        return;
-      }
-    }
+    sources.stream().map(read).filter(part -> !part.isEmpty()).findFirst().ifPresent(parts::add);
   }
 
   private static String labelled(String label, int number) {

@@ -96,9 +96,7 @@ final class NodeSearch {
       cancelAlarm.run();
     }
     if (ended.getAndSet(false)) {
-      for (Inquiry inquiry : inquiries.values()) {
-        inquiry.connection.close();
-      }
+      inquiries.values().forEach(inquiry -> inquiry.connection.close());
       inquiries.clear();
       hasWinner = false;
     }
