@@ -9,8 +9,8 @@ import java.util.TreeMap;
 import org.jspecify.annotations.Nullable;
 
 /**
- * The rules with which a program registers a circuit: the options of docs/reference/policies.md. The
- * cluster has the defaults and checks the exact limits. Shares are from 0 to 1.
+ * The rules with which a program registers a circuit: the options of docs/reference/policies.md.
+ * The cluster has the defaults and checks the exact limits. Shares are from 0 to 1.
  *
  * <p>A policy is immutable: each method returns a copy with one more option, or throws {@link
  * IllegalArgumentException}.

@@ -10,8 +10,7 @@ import org.jspecify.annotations.Nullable;
 /**
  * A half-open circuit admits only a few probes in the whole fleet, so a client needs a permit from
  * the cluster for each. This class keeps a granted permit until a call takes it, and limits how
- * often the client asks for one. Needs the gate's lock. See "Probes" in
- * docs/internals/protocol.md.
+ * often the client asks for one. Needs the gate's lock. See "Probes" in docs/internals/protocol.md.
  */
 public final class Permits {
   private static final long KEEP_PERMIT = SECOND;

@@ -3,7 +3,7 @@ package brama.client.internal.admission.rejection;
 import brama.client.internal.admission.view.View;
 import brama.client.internal.base.Json;
 
-/** The cause of a rejection. docs/operate/troubleshooting.md says what an operator can do about each. */
+/** The cause of a rejection. docs/operate/troubleshooting.md has the remedy for each. */
 public enum RejectionKind {
   OPEN("its calls have failed, or somebody has opened it"),
   HALF_OPEN("it admits only probes"),
