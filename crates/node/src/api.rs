@@ -20,6 +20,7 @@ use brama_core::command::ClusterId;
 use brama_core::command::reply::Reply;
 use brama_core::{Command, Refusal};
 use brama_proto::reason::ErrorReason;
+use brama_proto::v1::consistency::Level;
 use brama_proto::{convert, v1};
 use brama_raft::Replica;
 use brama_server::request_stats::RequestStats;
@@ -229,20 +230,22 @@ impl Api {
     /// Gives the status in a refusal the condition of its circuit.
     fn with_condition(&self, mut error: brama_raft::ProposeError) -> brama_raft::ProposeError {
         if let brama_raft::ProposeError::Refused(Refusal::AlreadyRegistered { circuit }) = &mut error {
-            let (conditions, now) = (self.monitor.conditions(), self.replica.now());
-            let described = self
-                .replica
-                .read(|machine| conditions.describe(circuit, machine, now));
-            circuit.condition = convert::condition_named(described.condition);
+            circuit.condition = convert::condition_named(self.described(circuit).condition);
         }
         error
+    }
+
+    /// As [`Api::ensure_consistency`], for a read that is linearizable by default.
+    async fn prepare_read(&self, asked: Option<v1::Consistency>, deadline: Instant) -> Result<(), Status> {
+        let default = Level::Linearizable(true);
+        self.ensure_consistency(asked, default, deadline).await
     }
 
     /// Waits until the local state has the consistency that the caller requests.
     async fn ensure_consistency(
         &self,
         consistency: Option<v1::Consistency>,
-        default: v1::consistency::Level,
+        default: Level,
         deadline: Instant,
     ) -> Result<(), Status> {
         self.check_joined()?;
@@ -263,8 +266,7 @@ impl Api {
         }
     }
 
-    async fn wait_for_level(&self, level: v1::consistency::Level, deadline: Instant) -> Result<(), Status> {
-        use v1::consistency::Level;
+    async fn wait_for_level(&self, level: Level, deadline: Instant) -> Result<(), Status> {
         match level {
             Level::Linearizable(true) => self.replica.linearize(deadline).await.map_err(errors::read),
             Level::Local(true) => self.replica.recovered(deadline).await.map_err(errors::read),

@@ -7,7 +7,6 @@ use brama_core::access::Rights;
 use brama_core::command::reply::Reply;
 use brama_proto::v1::access_server::Access;
 use brama_proto::{convert, v1};
-use v1::consistency::Level;
 
 use super::{RpcResult, open};
 use crate::access;
@@ -40,8 +39,7 @@ impl Access for Api {
         request: Request<v1::ListTokensRequest>,
     ) -> RpcResult<v1::ListTokensResponse> {
         let (message, deadline) = open(request)?;
-        self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
-            .await?;
+        self.prepare_read(message.consistency, deadline).await?;
         let (tokens, circuits, revision) = self.replica.read(|machine| {
             let tokens = machine.tokens();
             let count = |rights: &Rights| rights.max_circuits.map(|_| machine.circuits_in_scopes(rights));
@@ -69,8 +67,7 @@ impl Access for Api {
         let (message, deadline) = open(request)?;
         if let Some(limited) = access::limited() {
             // The name may belong to another token by now.
-            self.ensure_consistency(None, Level::Linearizable(true), deadline)
-                .await?;
+            self.prepare_read(None, deadline).await?;
             let tokens = self.replica.read(Machine::tokens);
             let token = tokens.get(&message.name);
             limited.check_token(token.map(|token| &token.rights))?;

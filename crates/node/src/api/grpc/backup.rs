@@ -19,8 +19,7 @@ impl Backups for Api {
     async fn create(&self, request: Request<v1::BackupRequest>) -> RpcResult<Self::CreateStream> {
         let (request, deadline) = open(request)?;
         let asked_at = tokio::time::Instant::now();
-        self.ensure_consistency(request.consistency, Level::Linearizable(true), deadline)
-            .await?;
+        self.prepare_read(request.consistency, deadline).await?;
         let current_at = match request.consistency.and_then(|consistency| consistency.level) {
             None | Some(Level::Linearizable(_)) => Some(asked_at),
             Some(_) => self.backups.confirm().await,

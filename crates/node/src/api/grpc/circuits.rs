@@ -1,8 +1,6 @@
 //! The service `brama.v1.Circuits`.
 
-use std::pin::Pin;
-
-use futures::Stream;
+use futures::stream::BoxStream;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -18,7 +16,8 @@ use brama_proto::v1::circuits_server::Circuits;
 use brama_proto::{convert, v1};
 use v1::consistency::Level;
 
-use super::{open, pagination, read_frozen, report_stream, selector};
+use super::monitor::{allowed_name, optional_name};
+use super::{RpcResult, open, pagination, read_frozen, report_stream, selector};
 use crate::api::warnings::session_id;
 use crate::api::{Api, probe_traffic, unexpected};
 use crate::{access, errors};
@@ -28,10 +27,7 @@ const MAX_USE_DELAY: std::time::Duration = std::time::Duration::from_millis(100)
 
 #[tonic::async_trait]
 impl Circuits for Api {
-    async fn register(
-        &self,
-        request: Request<v1::RegisterRequest>,
-    ) -> Result<Response<v1::RegisterResponse>, Status> {
+    async fn register(&self, request: Request<v1::RegisterRequest>) -> RpcResult<v1::RegisterResponse> {
         let (message, deadline) = open(request)?;
         let level = self.replica.read(|machine| machine.feature_level());
         let mut process = convert::declaring_process(&message, level, self.replica.now());
@@ -67,8 +63,7 @@ impl Circuits for Api {
         }
         if process.is_some() && !self.has_layers() {
             // This node may not know the level of the cluster yet.
-            self.ensure_consistency(None, Level::Linearizable(true), deadline)
-                .await?;
+            self.prepare_read(None, deadline).await?;
         }
         let command = convert::declaration(command, process.clone().filter(|_| self.has_layers()));
         match self.apply(Ok(command), deadline).await? {
@@ -110,10 +105,7 @@ impl Circuits for Api {
         }
     }
 
-    async fn unregister(
-        &self,
-        request: Request<v1::UnregisterRequest>,
-    ) -> Result<Response<v1::UnregisterResponse>, Status> {
+    async fn unregister(&self, request: Request<v1::UnregisterRequest>) -> RpcResult<v1::UnregisterResponse> {
         let (message, deadline) = open(request)?;
         match self.apply(convert::unregister(message), deadline).await? {
             (Reply::Unregistered { existed }, revision) => Ok(Response::new(v1::UnregisterResponse {
@@ -124,10 +116,7 @@ impl Circuits for Api {
         }
     }
 
-    async fn configure(
-        &self,
-        request: Request<v1::ConfigureRequest>,
-    ) -> Result<Response<v1::ConfigureResponse>, Status> {
+    async fn configure(&self, request: Request<v1::ConfigureRequest>) -> RpcResult<v1::ConfigureResponse> {
         let (message, deadline) = open(request)?;
         let cleared = message.clear.clone();
         let command = convert::configure(message).map_err(errors::refusal)?;
@@ -148,20 +137,10 @@ impl Circuits for Api {
         }
     }
 
-    async fn get_config(
-        &self,
-        request: Request<v1::GetConfigRequest>,
-    ) -> Result<Response<v1::GetConfigResponse>, Status> {
+    async fn get_config(&self, request: Request<v1::GetConfigRequest>) -> RpcResult<v1::GetConfigResponse> {
         let (message, deadline) = open(request)?;
-        let name = message
-            .name
-            .as_ref()
-            .map(|name| convert::circuit_name(Some(name)))
-            .transpose();
-        let name = name.map_err(errors::refusal)?;
-        name.as_ref().map_or(Ok(()), access::check_circuit)?;
-        self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
-            .await?;
+        let name = optional_name(message.name.as_ref())?;
+        self.prepare_read(message.consistency, deadline).await?;
         let response = self.replica.read(|machine| {
             Some(v1::GetConfigResponse {
                 header: self.header(machine.revision()),
@@ -171,15 +150,10 @@ impl Circuits for Api {
         Ok(Response::new(response.ok_or_else(|| not_found(name.as_ref()))?))
     }
 
-    async fn status(
-        &self,
-        request: Request<v1::StatusRequest>,
-    ) -> Result<Response<v1::StatusResponse>, Status> {
+    async fn status(&self, request: Request<v1::StatusRequest>) -> RpcResult<v1::StatusResponse> {
         let (message, deadline) = open(request)?;
-        let name = convert::circuit_name(message.name.as_ref()).map_err(errors::refusal)?;
-        access::check_circuit(&name)?;
-        self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
-            .await?;
+        let name = allowed_name(message.name.as_ref())?;
+        self.prepare_read(message.consistency, deadline).await?;
         let (conditions, now) = (self.monitor.conditions(), self.replica.now());
         let found = self.replica.read(|machine| {
             let circuit = conditions.describe(&machine.status(&name)?, machine, now);
@@ -192,7 +166,7 @@ impl Circuits for Api {
         }))
     }
 
-    async fn list(&self, request: Request<v1::ListRequest>) -> Result<Response<v1::ListResponse>, Status> {
+    async fn list(&self, request: Request<v1::ListRequest>) -> RpcResult<v1::ListResponse> {
         let (message, deadline) = open(request)?;
         let limit = pagination::limit(message.page_size)?;
         let wanted = convert::conditions(&message.conditions).map_err(errors::refusal)?;
@@ -206,8 +180,7 @@ impl Circuits for Api {
             selector: selector(message.selector)?,
             rights: access::limited_rights(),
         };
-        self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
-            .await?;
+        self.prepare_read(message.consistency, deadline).await?;
         let (conditions, now) = (self.monitor.conditions(), self.replica.now());
         let frozen = self
             .replica
@@ -233,13 +206,9 @@ impl Circuits for Api {
         }))
     }
 
-    async fn available(
-        &self,
-        request: Request<v1::AvailableRequest>,
-    ) -> Result<Response<v1::AvailableResponse>, Status> {
+    async fn available(&self, request: Request<v1::AvailableRequest>) -> RpcResult<v1::AvailableResponse> {
         let (message, deadline) = open(request)?;
-        let name = convert::circuit_name(message.name.as_ref()).map_err(errors::refusal)?;
-        access::check_circuit(&name)?;
+        let name = allowed_name(message.name.as_ref())?;
         self.ensure_consistency(message.consistency, Level::Local(true), deadline)
             .await?;
         let (conditions, now) = (self.monitor.conditions(), self.replica.now());
@@ -255,20 +224,14 @@ impl Circuits for Api {
         response.map(Response::new).ok_or_else(|| not_found(Some(&name)))
     }
 
-    async fn acquire(
-        &self,
-        request: Request<v1::AcquireRequest>,
-    ) -> Result<Response<v1::AcquireResponse>, Status> {
+    async fn acquire(&self, request: Request<v1::AcquireRequest>) -> RpcResult<v1::AcquireResponse> {
         let (message, deadline) = open(request)?;
         self.acquire_until(message, None, deadline)
             .await
             .map(Response::new)
     }
 
-    async fn report(
-        &self,
-        request: Request<v1::ReportRequest>,
-    ) -> Result<Response<v1::ReportResponse>, Status> {
+    async fn report(&self, request: Request<v1::ReportRequest>) -> RpcResult<v1::ReportResponse> {
         let (message, deadline) = open(request)?;
         let session = session_id(message.session.as_ref());
         match self.apply(convert::report(message), deadline).await? {
@@ -279,67 +242,54 @@ impl Circuits for Api {
         }
     }
 
-    type ReportStreamStream = Pin<Box<dyn Stream<Item = Result<v1::ReportStreamResponse, Status>> + Send>>;
+    type ReportStreamStream = BoxStream<'static, Result<v1::ReportStreamResponse, Status>>;
 
     async fn report_stream(
         &self,
         request: Request<Streaming<v1::ReportRequest>>,
-    ) -> Result<Response<Self::ReportStreamStream>, Status> {
+    ) -> RpcResult<Self::ReportStreamStream> {
         Ok(Response::new(Box::pin(report_stream::answer_reports(
             self.clone(),
             request,
         ))))
     }
 
-    async fn success(
-        &self,
-        request: Request<v1::SuccessRequest>,
-    ) -> Result<Response<v1::OutcomeResponse>, Status> {
+    async fn success(&self, request: Request<v1::SuccessRequest>) -> RpcResult<v1::OutcomeResponse> {
         let (message, deadline) = open(request)?;
         let (name, session) = (message.name.clone(), session_id(message.session.as_ref()));
         let outcome = self.apply(convert::success(message), deadline).await?;
         self.outcome_response(name.as_ref(), session, outcome)
-            .map(Response::new)
     }
 
-    async fn failure(
-        &self,
-        request: Request<v1::FailureRequest>,
-    ) -> Result<Response<v1::OutcomeResponse>, Status> {
+    async fn failure(&self, request: Request<v1::FailureRequest>) -> RpcResult<v1::OutcomeResponse> {
         let (message, deadline) = open(request)?;
         let (name, session) = (message.name.clone(), session_id(message.session.as_ref()));
         let outcome = self.apply(convert::failure(message), deadline).await?;
         self.outcome_response(name.as_ref(), session, outcome)
-            .map(Response::new)
     }
 
-    async fn open_circuit(
-        &self,
-        request: Request<v1::OpenCircuitRequest>,
-    ) -> Result<Response<v1::ManualResponse>, Status> {
+    async fn open_circuit(&self, request: Request<v1::OpenCircuitRequest>) -> RpcResult<v1::ManualResponse> {
         let (message, deadline) = open(request)?;
         let done = self
             .apply_to_watched(convert::open_circuit(message), deadline)
             .await?;
-        self.manual_response(done).map(Response::new)
+        self.manual_response(done)
     }
 
     async fn close_circuit(
         &self,
         request: Request<v1::CloseCircuitRequest>,
-    ) -> Result<Response<v1::ManualResponse>, Status> {
+    ) -> RpcResult<v1::ManualResponse> {
         let (message, deadline) = open(request)?;
-        let done = self.apply(convert::close_circuit(message), deadline).await?;
-        self.manual_response(done).map(Response::new)
+        self.manual_response(self.apply(convert::close_circuit(message), deadline).await?)
     }
 
     async fn reset_circuit(
         &self,
         request: Request<v1::ResetCircuitRequest>,
-    ) -> Result<Response<v1::ManualResponse>, Status> {
+    ) -> RpcResult<v1::ManualResponse> {
         let (message, deadline) = open(request)?;
-        let done = self.apply(convert::reset_circuit(message), deadline).await?;
-        self.manual_response(done).map(Response::new)
+        self.manual_response(self.apply(convert::reset_circuit(message), deadline).await?)
     }
 }
 
@@ -351,11 +301,9 @@ impl Api {
         session: Option<u128>,
         deadline: Instant,
     ) -> Result<v1::AcquireResponse, Status> {
-        let name = convert::circuit_name(message.name.as_ref()).map_err(errors::refusal)?;
-        access::check_circuit(&name)?;
+        let name = allowed_name(message.name.as_ref())?;
         let permit = convert::permit_id(&message.permit_id).map_err(errors::refusal)?;
-        self.ensure_consistency(None, Level::Linearizable(true), deadline)
-            .await?;
+        self.prepare_read(None, deadline).await?;
         let (availability, revision) = self.availability(&name)?;
         let needs_permit = availability.state == StateName::HalfOpen;
         let now = self.replica.now();
@@ -434,7 +382,7 @@ impl Api {
     }
 
     /// The message of a status in a reply, with the condition of its circuit.
-    pub(super) fn described(&self, status: &CircuitStatus) -> v1::Circuit {
+    pub(in crate::api) fn described(&self, status: &CircuitStatus) -> v1::Circuit {
         let (conditions, now) = (self.monitor.conditions(), self.replica.now());
         self.replica
             .read(|machine| conditions.describe(status, machine, now))
@@ -467,14 +415,14 @@ impl Api {
         name: Option<&v1::CircuitName>,
         session: Option<u128>,
         (reply, revision): (Reply, u64),
-    ) -> Result<v1::OutcomeResponse, Status> {
+    ) -> RpcResult<v1::OutcomeResponse> {
         let Reply::Reported(batch) = reply else {
             return Err(unexpected(&reply));
         };
         match batch.items.first() {
             Some(item @ ItemReply::Counted { .. }) => {
                 let item = v1::ReportItemResponse::from(item);
-                Ok(v1::OutcomeResponse {
+                Ok(Response::new(v1::OutcomeResponse {
                     header: Some(self.report_header(revision)),
                     result: item.result,
                     state: item.state,
@@ -482,20 +430,20 @@ impl Api {
                     failure_count: item.failure_count,
                     revision: batch.revision,
                     warning: self.session_warning(session),
-                })
+                }))
             }
             _ => Err(not_found(convert::circuit_name(name).ok().as_ref())),
         }
     }
 
-    fn manual_response(&self, (reply, revision): (Reply, u64)) -> Result<v1::ManualResponse, Status> {
+    fn manual_response(&self, (reply, revision): (Reply, u64)) -> RpcResult<v1::ManualResponse> {
         let Reply::Changed { circuit } = reply else {
             return Err(unexpected(&reply));
         };
-        Ok(v1::ManualResponse {
+        Ok(Response::new(v1::ManualResponse {
             header: self.header(revision),
             circuit: Some(self.described(&circuit)),
-        })
+        }))
     }
 }
 

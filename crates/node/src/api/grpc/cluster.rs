@@ -5,16 +5,14 @@ use std::time::{Duration, Instant};
 use tonic::{Request, Response, Status};
 
 use brama_core::FeatureLevel;
+use brama_proto::convert::timestamp;
 use brama_proto::v1;
 use brama_proto::v1::cluster_server::Cluster;
 use brama_raft::{ClusterStatus, DiskState, MemberStatus, Replica, Role};
 
-use brama_proto::convert::timestamp;
-
 use super::{RpcResult, open};
-use crate::access;
 use crate::api::{Api, MAX_CATCH_UP};
-use crate::errors;
+use crate::{access, errors};
 
 /// How often this node looks whether it knows a change of the members.
 const MEMBERSHIP_POLL: Duration = Duration::from_millis(5);

@@ -87,8 +87,7 @@ impl Control for Api {
         let refused = |refusal: Refusal| errors::refusal(refusal.within("command"));
         let command = message.command.unwrap_or_default();
         let bulk = convert::bulk(command, 0).map_err(refused)?;
-        self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
-            .await?;
+        self.prepare_read(message.consistency, deadline).await?;
         let mut command = Command::Bulk(Box::new(bulk.clone()));
         access::authorize(&mut command)?;
         self.replica
@@ -196,8 +195,7 @@ impl Control for Api {
         request: Request<v1::ListProfilesRequest>,
     ) -> RpcResult<v1::ListProfilesResponse> {
         let (message, deadline) = open(request)?;
-        self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
-            .await?;
+        self.prepare_read(message.consistency, deadline).await?;
         let limited = access::limited_rights();
         let is_visible = |profile: &Profile| {
             limited

@@ -6,23 +6,20 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Code, Request, Response, Status};
 
-use brama_core::Machine;
 use brama_core::access::Rights;
 use brama_core::policy::EffectivePolicy;
-use brama_core::{CircuitName, ClusterTime, Refusal};
+use brama_core::{CircuitName, ClusterTime, Machine, Refusal};
 use brama_history::trial::{CurrentCircuit, Opening, Trial, Verdict};
 use brama_history::{AuditQuery, FailingSince, Gap, MINUTE_MS, TENTH_MS, Timeline, minute_of};
-use brama_proto::convert;
 use brama_proto::reason::ErrorReason;
-use brama_proto::v1;
 use brama_proto::v1::history_server::History;
+use brama_proto::{convert, v1};
 
 use super::suspensions::MARGIN_MS;
 use super::{RpcResult, open};
-use crate::access;
 use crate::api::Api;
-use crate::errors;
 use crate::history::{ReadProblem, part_of};
+use crate::{access, errors};
 
 const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 /// The longest period that a request can name.
@@ -211,10 +208,7 @@ impl Api {
         self.check_joined()?;
         self.replica.recovered(deadline).await.map_err(errors::read)?;
         // The clock of a follower can be a moment behind its newest event.
-        let now = self
-            .replica
-            .now()
-            .max(self.replica.read(|machine| machine.time()));
+        let now = self.replica.now().max(self.replica.read(Machine::time));
         let from = earlier(now, since_ms);
         let to = match length_ms {
             0 => now,

@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 
-use prost::Message as _;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -12,7 +11,7 @@ use brama_history::{AuditQuery, IncidentFilter};
 use brama_proto::{convert, v1};
 
 use super::history::gaps;
-use super::monitor::{allowed_name, limit};
+use super::monitor::{allowed_name, fitting, limit};
 use super::read_frozen;
 use crate::access;
 use crate::api::Api;
@@ -65,10 +64,7 @@ impl Api {
         if request.before_revision != 0 {
             incidents.clear();
         }
-        let (from, to) = (
-            Some(convert::timestamp(period.from)),
-            Some(convert::timestamp(to)),
-        );
+        let [from, to] = [period.from, to].map(|time| Some(convert::timestamp(time)));
         let (page, gaps) = match self.history.audit(&query, deadline).await {
             Ok((page, missing)) => (page, gaps(&missing)),
             Err(ReadProblem::Off) => (Default::default(), vec![v1::HistoryGap { from, to }]),
@@ -110,14 +106,9 @@ fn ongoing(
         })
         .collect();
     found.sort_unstable_by_key(|(id, _)| Reverse(*id));
-    let mut bytes = 0;
     let messages = found.iter().take(limit).map(|(_, circuit)| v1::CircuitIncident {
         name: Some(circuit.name().into()),
         incident: circuit.incident().as_ref().map(Into::into),
     });
-    let messages = messages.take_while(|message| {
-        bytes += message.encoded_len();
-        bytes <= MAX_ONGOING_BYTES
-    });
-    (messages.collect(), found.len() as u64)
+    (fitting(messages, MAX_ONGOING_BYTES), found.len() as u64)
 }

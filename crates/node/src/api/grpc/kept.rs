@@ -12,7 +12,6 @@ use brama_core::selector::{Pattern, Selector};
 use brama_core::status::mode::Mode;
 use brama_core::{CircuitName, Command, Machine, Refusal, Reply};
 use brama_proto::{convert, v1};
-use v1::consistency::Level;
 
 use super::{pagination, read_frozen};
 use crate::api::Api;
@@ -44,8 +43,7 @@ impl Api {
         if !is_missing {
             return result;
         }
-        self.ensure_consistency(None, Level::Linearizable(true), deadline)
-            .await?;
+        self.prepare_read(None, deadline).await?;
         let (selector, now) = (only(name), self.replica.now());
         let register = (self.replica).read(|machine| machine.restoration(name, &selector, caller, now));
         let Some(register) = register else {
@@ -187,8 +185,7 @@ impl Api {
             pagination::decode_token(&message.page_token)?,
             access::limited_rights(),
         );
-        self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
-            .await?;
+        self.prepare_read(message.consistency, deadline).await?;
         let list = move |machine: &Machine| {
             let is_listed = |name: &CircuitName| {
                 let scope = name.scope.as_deref();

@@ -65,11 +65,7 @@ impl Monitor for Api {
         let limit = limit(message.limit, 100, 1000)?;
         let selector = selector(message.selector)?;
         let wanted = convert::conditions(&message.conditions).map_err(errors::refusal)?;
-        let only = message
-            .name
-            .as_ref()
-            .map(|name| allowed_name(Some(name)))
-            .transpose()?;
+        let only = optional_name(message.name.as_ref())?;
         self.ensure_consistency(None, Level::Local(true), deadline)
             .await?;
         let rights = access::limited_rights().unwrap_or(Rights::ALL);
@@ -121,7 +117,7 @@ impl Monitor for Api {
                         ..rates
                     })
                 });
-                (response, fitting(circuits))
+                (response, fitting(circuits, MAX_LIST_BYTES))
             })
         })
         .await?;
@@ -158,7 +154,7 @@ impl Monitor for Api {
                 header,
                 total: clients.len() as u64,
                 services,
-                clients: fitting(clients.into_iter().take(limit)),
+                clients: fitting(clients.into_iter().take(limit), MAX_LIST_BYTES),
                 coverage: Some(coverage),
             }
         });
@@ -221,7 +217,7 @@ impl Monitor for Api {
                 header,
                 services,
                 total_failing: clients.len() as u64,
-                failing: fitting(clients.into_iter().take(limit)),
+                failing: fitting(clients.into_iter().take(limit), MAX_LIST_BYTES),
                 total: total as u64,
                 coverage: Some(coverage),
             }
@@ -240,11 +236,8 @@ impl Monitor for Api {
             ..Default::default()
         };
         let (known, coverage) = self.ask_all_nodes(question, deadline).await?;
-        let (header, conditions, now) = (
-            self.current_header(),
-            self.monitor.conditions(),
-            self.replica.now(),
-        );
+        let header = self.current_header();
+        let (conditions, now) = (self.monitor.conditions(), self.replica.now());
         let response = read_frozen(self.replica.read(Machine::freeze), move |machine| {
             let mut found = merge::dependencies(known.uses);
             found.sort_by_cached_key(|(name, dependency)| {
@@ -266,7 +259,7 @@ impl Monitor for Api {
             });
             v1::ListDependenciesResponse {
                 header,
-                dependencies: fitting(dependencies),
+                dependencies: fitting(dependencies, MAX_LIST_BYTES),
                 total,
                 coverage: Some(coverage),
             }
@@ -304,11 +297,8 @@ impl Api {
     }
 
     async fn own_clients(&self, query: ClientQuery) -> Result<v1::NodeClientsResponse, Status> {
-        let (clients, node_id, now) = (
-            self.monitor.clients.clone(),
-            self.replica.node_id(),
-            self.replica.now(),
-        );
+        let clients = self.monitor.clients.clone();
+        let (node_id, now) = (self.replica.node_id(), self.replica.now());
         let frozen = self.replica.read(Machine::freeze);
         let read = move || {
             if let Some((service, names)) = &query.shared {
@@ -421,11 +411,7 @@ fn client_query(question: &v1::NodeClientsRequest) -> Result<ClientQuery, Status
         rights: stated.into_iter().chain(access::limited_rights()).collect(),
         service: question.service.clone(),
         session,
-        name: question
-            .name
-            .as_ref()
-            .map(|name| allowed_name(Some(name)))
-            .transpose()?,
+        name: optional_name(question.name.as_ref())?,
         by_circuit: question.by_circuit,
         by_instance: question.by_instance,
         removed: (question.removed.clone())
@@ -448,6 +434,10 @@ pub(super) fn allowed_name(name: Option<&v1::CircuitName>) -> Result<CircuitName
     Ok(name)
 }
 
+pub(super) fn optional_name(name: Option<&v1::CircuitName>) -> Result<Option<CircuitName>, Status> {
+    name.map(|name| allowed_name(Some(name))).transpose()
+}
+
 /// The field `limit` of a request. 0 means `default`.
 pub(super) fn limit(stated: u32, default: usize, max: usize) -> Result<usize, Status> {
     match stated as usize {
@@ -460,12 +450,12 @@ pub(super) fn limit(stated: u32, default: usize, max: usize) -> Result<usize, St
     }
 }
 
-/// The first entries, as far as they fit into a response.
-fn fitting<T: prost::Message>(entries: impl Iterator<Item = T>) -> Vec<T> {
+/// The first entries, as far as they fit into `max_bytes`.
+pub(super) fn fitting<T: prost::Message>(entries: impl Iterator<Item = T>, max_bytes: usize) -> Vec<T> {
     let mut bytes = 0;
     let fits = |entry: &T| {
         bytes += entry.encoded_len();
-        bytes <= MAX_LIST_BYTES
+        bytes <= max_bytes
     };
     entries.take_while(fits).collect()
 }

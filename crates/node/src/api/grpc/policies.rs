@@ -15,7 +15,6 @@ use brama_core::selector::Pattern;
 use brama_core::{Command, Machine, Name, Reply};
 use brama_proto::v1::policies_server::Policies;
 use brama_proto::{convert, v1};
-use v1::consistency::Level;
 
 use super::{RpcResult, deadline, open, pagination, read_frozen};
 use crate::api::{Api, unexpected};
@@ -47,8 +46,7 @@ impl Policies for Api {
             // One more than the page has, to know whether there is a next page.
             limit: MAX_APPLIED + 1,
         };
-        self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
-            .await?;
+        self.prepare_read(message.consistency, deadline).await?;
         let export = move |machine: &Machine| {
             let mut entries = machine.export(&query);
             let circuits = entries
@@ -109,8 +107,7 @@ impl Api {
         apply.scopes = own_scopes();
         let mut signed = Command::Apply(Box::new(apply.clone()));
         access::authorize(&mut signed)?;
-        self.ensure_consistency(None, Level::Linearizable(true), deadline)
-            .await?;
+        self.prepare_read(None, deadline).await?;
         let attempt = move |machine: &Machine| {
             machine.precheck(&signed)?;
             let (changes, hidings) = match &signed {

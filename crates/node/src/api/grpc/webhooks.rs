@@ -4,7 +4,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
-use v1::consistency::Level;
 
 use brama_core::command::Caller;
 use brama_core::command::reply::Reply;
@@ -53,8 +52,7 @@ impl Webhooks for Api {
         request: Request<v1::ListWebhooksRequest>,
     ) -> RpcResult<v1::ListWebhooksResponse> {
         let (message, deadline) = open(request)?;
-        self.ensure_consistency(message.consistency, Level::Linearizable(true), deadline)
-            .await?;
+        self.prepare_read(message.consistency, deadline).await?;
         let (webhooks, revision, level) = self.replica.read(|machine| {
             (
                 machine.webhooks().clone(),
@@ -126,8 +124,7 @@ impl Webhooks for Api {
         request: Request<v1::TestWebhookRequest>,
     ) -> RpcResult<v1::TestWebhookResponse> {
         let (message, deadline) = open(request)?;
-        self.ensure_consistency(None, Level::Linearizable(true), deadline)
-            .await?;
+        self.prepare_read(None, deadline).await?;
         let webhook = self
             .replica
             .read(|machine| machine.webhooks().get(&message.name).cloned());
