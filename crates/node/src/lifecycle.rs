@@ -22,7 +22,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, join3};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 use tonic_health::ServingStatus;
@@ -38,8 +38,7 @@ use brama_server::request_stats::RequestStats;
 use brama_server::{GrpcService, Services, accept};
 use brama_sync::Fleet;
 
-use crate::access::{self, AccessControl};
-use crate::access::{PortAccess, is_for_observers};
+use crate::access::{self, AccessControl, PortAccess, is_for_observers};
 use crate::api::http::dashboard;
 use crate::api::http::guard::Guard;
 use crate::api::http::operations::Operations;
@@ -307,26 +306,24 @@ impl Node {
                 return Err(error.into());
             }
         }
+        let spawn = |name, stop: &CancellationToken, task: BoxFuture<'static, ()>| {
+            node.tasks.spawn(replica.supervise(name, stop.clone(), task));
+        };
         let notify = notifier.run(replica.clone(), quorum, node.end_streams.clone());
-        node.tasks
-            .spawn(replica.supervise("events", node.end_streams.clone(), notify));
+        spawn("events", &node.end_streams, notify.boxed());
         if let Some(access) = access {
             let tokens = access.follow_tokens(node.end_streams.clone());
-            node.tasks
-                .spawn(replica.supervise("tokens", node.end_streams.clone(), tokens));
+            spawn("tokens", &node.end_streams, tokens.boxed());
         }
-        node.tasks
-            .spawn(replica.supervise("fleet", node.stop_timers.clone(), serve_fleet));
+        spawn("fleet", &node.stop_timers, serve_fleet.boxed());
         let remember = control.clone().remember();
         let timers = timers::run_with(replica.clone(), control, node.stop_timers.clone());
-        node.tasks
-            .spawn(replica.supervise("timers", node.stop_timers.clone(), timers));
+        spawn("timers", &node.stop_timers, timers.boxed());
         let monitor = monitor_health(checks, health, set_ready, set_quorum, node.stop_monitors.clone());
         node.monitors
             .spawn(replica.supervise("health", node.stop_monitors.clone(), monitor));
         let deliver = node.webhooks.clone().run(node.stop_timers.clone());
-        node.tasks
-            .spawn(replica.supervise("webhooks", node.stop_timers.clone(), deliver));
+        spawn("webhooks", &node.stop_timers, deliver.boxed());
         node.spawn_monitor("monitor", sample);
         node.spawn_monitor("rollouts", rollouts.follow());
         node.spawn_monitor("controller's memory", remember);
@@ -372,7 +369,7 @@ impl Node {
         self.end_streams.cancel();
         // 5. Calls in flight.
         self.server.close();
-        if tokio::time::timeout_at(Instant::now() + within / 3, self.server.wait())
+        if timeout_at(Instant::now() + within / 3, self.server.wait())
             .await
             .is_err()
         {
@@ -384,10 +381,7 @@ impl Node {
         self.history.stop(deadline).await;
         self.replica.stop(deadline).await;
         self.tasks.close();
-        if tokio::time::timeout_at(deadline, self.tasks.wait())
-            .await
-            .is_err()
-        {
+        if timeout_at(deadline, self.tasks.wait()).await.is_err() {
             tracing::warn!("some tasks did not stop in time");
         }
         tracing::info!("stopped");
@@ -463,7 +457,7 @@ impl Node {
         if self.replica.leadership().borrow().term.is_none() {
             return;
         }
-        match tokio::time::timeout_at(deadline, self.replica.transfer_leader(None, deadline)).await {
+        match timeout_at(deadline, self.replica.transfer_leader(None, deadline)).await {
             Ok(Ok(leader)) => tracing::info!(leader, "transferred leadership"),
             Ok(Err(error)) => tracing::info!(%error, "cannot transfer leadership"),
             Err(_) => tracing::info!("no other node took over leadership in time"),

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use brama_raft::TimeSource;
 
-/// `CLOCK_MONOTONIC` and the wall clock.
+/// `CLOCK_MONOTONIC` and the wall clock. The monotonic time is zero when the clock is created.
 #[derive(Clone, Debug)]
 pub struct SystemClock {
     start: Instant,
@@ -17,14 +17,6 @@ pub struct SystemClock {
 }
 
 impl SystemClock {
-    /// The monotonic time begins at zero now.
-    pub fn new() -> Self {
-        Self {
-            start: Instant::now(),
-            skipped_ms: Arc::default(),
-        }
-    }
-
     /// Advances the monotonic time of this clock and its clones, so that a test need not wait.
     pub fn skip_ms(&self, ms: u64) {
         self.skipped_ms.fetch_add(ms, Ordering::Relaxed);
@@ -33,7 +25,10 @@ impl SystemClock {
 
 impl Default for SystemClock {
     fn default() -> Self {
-        Self::new()
+        Self {
+            start: Instant::now(),
+            skipped_ms: Arc::default(),
+        }
     }
 }
 

@@ -142,7 +142,7 @@ pub(super) fn time_text(time: ClusterTime) -> String {
 }
 
 fn wall_clock() -> ClusterTime {
-    ClusterTime::from_micros(u64::try_from(SystemClock::new().wall().as_micros()).unwrap_or(u64::MAX))
+    ClusterTime::from_micros(u64::try_from(SystemClock::default().wall().as_micros()).unwrap_or(u64::MAX))
 }
 
 /// As [`restore`], from the node whose data directory is `source`. That directory does not change.

@@ -41,7 +41,7 @@ pub(super) fn validate(raw: Raw, origins: &Origins<'_>) -> Result<Config, Config
     let history = validator.history(&raw.history)?;
     Ok(Config {
         tuning: brama_controller::Tuning::default(),
-        clock: crate::system_clock::SystemClock::new(),
+        clock: crate::system_clock::SystemClock::default(),
         is_private: false,
         backup: validator.backup(raw.backup, &history)?,
         node,
@@ -278,28 +278,24 @@ impl Validator<'_> {
     fn limits(&self, raw: &RawLimits) -> Result<LimitsConfig, ConfigError> {
         let built_in = Limits::default();
         let at_least_one = |key: &str, given: Option<u64>, built_in: u64| match given {
-            Some(0) => Err(self.invalid(key, "must be at least 1")),
+            Some(0) => Err(self.invalid(&format!("limits.{key}"), "must be at least 1")),
             given => Ok(given.unwrap_or(built_in)),
         };
         let small = |key: &str, given: Option<u32>, built_in: u32| match given {
-            Some(0) => Err(self.invalid(key, "must be at least 1")),
+            Some(0) => Err(self.invalid(&format!("limits.{key}"), "must be at least 1")),
             given => Ok(given.unwrap_or(built_in)),
         };
         let cluster = Limits {
-            max_circuits: at_least_one("limits.max_circuits", raw.max_circuits, built_in.max_circuits)?,
-            max_sessions: at_least_one("limits.max_sessions", raw.max_sessions, built_in.max_sessions)?,
-            max_events: at_least_one("limits.max_events", raw.max_events, built_in.max_events)?,
-            max_event_bytes: at_least_one(
-                "limits.max_event_bytes",
-                raw.max_event_bytes,
-                built_in.max_event_bytes,
-            )?,
+            max_circuits: at_least_one("max_circuits", raw.max_circuits, built_in.max_circuits)?,
+            max_sessions: at_least_one("max_sessions", raw.max_sessions, built_in.max_sessions)?,
+            max_events: at_least_one("max_events", raw.max_events, built_in.max_events)?,
+            max_event_bytes: at_least_one("max_event_bytes", raw.max_event_bytes, built_in.max_event_bytes)?,
         };
         Ok(LimitsConfig {
             cluster,
-            max_subscribers: small("limits.max_subscribers", raw.max_subscribers, 10_000)?,
-            max_watch_bytes: at_least_one("limits.max_watch_bytes", raw.max_watch_bytes, 160 * 1024 * 1024)?,
-            max_connections: small("limits.max_connections", raw.max_connections, 20_000)?,
+            max_subscribers: small("max_subscribers", raw.max_subscribers, 10_000)?,
+            max_watch_bytes: at_least_one("max_watch_bytes", raw.max_watch_bytes, 160 * 1024 * 1024)?,
+            max_connections: small("max_connections", raw.max_connections, 20_000)?,
             descriptors: None,
             // 0 disables the check of free space. Then only failed writes matter.
             min_free_bytes: raw.min_free_bytes.unwrap_or(64 * 1024 * 1024),
