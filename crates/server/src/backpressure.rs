@@ -176,9 +176,7 @@ impl http_body::Body for LimitedBody {
     }
 }
 
-/// Runs each call of HTTP/2 that must wait in a task, which ends with the call or with its
-/// connection. A call that is ready at once, such as a local read, needs no task. Its response then
-/// shares a write with those of the requests that have arrived together with it.
+/// Runs each call of HTTP/2 in a task, which ends with the call or with its connection.
 ///
 /// hyper does not poll a body while the window of its stream is closed. So the body cannot end
 /// such a stream, but the end of the task resets it.
@@ -187,11 +185,7 @@ pub(crate) struct CallExecutor;
 
 impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for CallExecutor {
     fn execute(&self, call: F) {
-        let mut call = Box::pin(END.scope(Cell::new(None), Call { call, end: None }));
-        // The task polls the call again, and so replaces the waker.
-        if call.as_mut().now_or_never().is_none() {
-            tokio::spawn(call);
-        }
+        tokio::spawn(END.scope(Cell::new(None), Call { call, end: None }));
     }
 }
 
@@ -217,28 +211,5 @@ impl<F: Future<Output = ()>> Future for Call<F> {
         this.end
             .as_mut()
             .map_or(Poll::Pending, |end| end.as_mut().poll(cx))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use hyper::rt::Executor as _;
-    use tokio::sync::oneshot;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn only_a_call_that_waits_gets_a_task() {
-        let tasks = || tokio::runtime::Handle::current().metrics().num_alive_tasks();
-        let (respond, mut response) = oneshot::channel();
-        CallExecutor.execute(async { respond.send("at once").unwrap() });
-        assert_eq!((response.try_recv(), tasks()), (Ok("at once"), 0));
-
-        let ((apply, applied), (respond, response)) = (oneshot::channel(), oneshot::channel());
-        CallExecutor.execute(async { respond.send(applied.await.unwrap()).unwrap() });
-        assert_eq!(tasks(), 1);
-        tokio::task::yield_now().await;
-        apply.send("later").unwrap();
-        assert_eq!(response.await, Ok("later"));
     }
 }
