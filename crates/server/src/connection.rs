@@ -44,6 +44,7 @@ pub struct Connection {
     /// `None` for HTTP/2.
     timers: Option<Box<IdleTimers>>,
     protocol: DetectedProtocol,
+    /// A flush does not count, because hyper flushes while it waits for the first bytes.
     has_written: bool,
     cut: Pin<Box<WaitForCancellationFutureOwned>>,
     slot: ConnectionSlot,
@@ -130,7 +131,6 @@ impl Connection {
 
     /// Returns the result of a write, or an error if the client has read nothing for too long.
     fn on_write<T>(&mut self, written: Poll<io::Result<T>>, cx: &mut Context<'_>) -> Poll<io::Result<T>> {
-        self.has_written = true;
         let Some(timers) = &mut self.timers else {
             return written;
         };
@@ -215,6 +215,7 @@ impl AsyncRead for Connection {
 
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.has_written = true;
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
         self.on_write(written, cx)
     }
@@ -224,6 +225,7 @@ impl AsyncWrite for Connection {
         cx: &mut Context<'_>,
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.has_written = true;
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bytes);
         self.on_write(written, cx)
     }

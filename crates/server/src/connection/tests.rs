@@ -57,7 +57,8 @@ impl AsyncWrite for Counted {
 }
 
 /// The writes for the responses to calls that arrive together. Each response has this many bytes.
-async fn writes_for(calls: usize, bytes: usize) -> usize {
+/// The client sends its first bytes after `delay`.
+async fn writes_for(calls: usize, bytes: usize, delay: Duration) -> usize {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     client.set_nodelay(true).unwrap();
@@ -78,6 +79,9 @@ async fn writes_for(calls: usize, bytes: usize) -> usize {
         )))))
     });
     tokio::spawn(builder().serve_connection(counted, service).into_owned());
+    if !delay.is_zero() {
+        sleep(delay).await;
+    }
 
     let (mut sender, client) = h2::client::handshake(client).await.unwrap();
     tokio::spawn(client);
@@ -104,10 +108,12 @@ async fn writes_for(calls: usize, bytes: usize) -> usize {
 
 #[tokio::test]
 async fn responses_of_the_size_of_a_status_share_a_write() {
-    assert_eq!(writes_for(10, 600).await, 1);
+    for delay in [Duration::ZERO, Duration::from_millis(20)] {
+        assert_eq!(writes_for(10, 600, delay).await, 1, "{delay:?}");
+    }
 }
 
 #[tokio::test]
 async fn a_large_response_needs_only_one_write() {
-    assert_eq!(writes_for(1, 10_000).await, 1);
+    assert_eq!(writes_for(1, 10_000, Duration::ZERO).await, 1);
 }
