@@ -27,7 +27,7 @@ def is_marked() -> bool:
 
 
 def warm(client: Client) -> Circuit:
-    """An adaptive circuit whose next 64 calls are not marked."""
+    """An adaptive circuit whose next 1,024 calls are not marked."""
     circuit = show(client.circuit("pay"))
     circuit._gate().shared.random = lambda: 0.5
     assert [circuit.call(is_marked) for _ in range(64)] == 64 * [True]
@@ -47,8 +47,8 @@ def test_few_calls_are_marked_until_the_circuit_is_known_to_nest(brama_client: C
             return is_marked()
 
     call = circuit(is_marked) if style == "decorator" else block
-    assert sum(call() for _ in range(650)) == 10
-    for _ in range(65):
+    assert sum(call() for _ in range(10_250)) == 10
+    for _ in range(1025):
         circuit.call(circuit.call, int)
     assert all(call() for _ in range(200))
     assert circuit.call(lambda: passes(show(circuit, **SHED)))

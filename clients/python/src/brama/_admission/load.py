@@ -15,8 +15,9 @@ from .view import View
 
 # A program can fail to end a call, so one without a timer is forgotten after this many seconds.
 _FORGET_SECONDS = 600
-# So many first calls mark their context, and after that one in so many on average.
-_MARK_EVERY = 64
+# So many first calls mark their context. After those, the first call after each report does, and
+# one in `_MARK_EVERY` on average.
+_FIRST_MARKED, _MARK_EVERY = 64, 1024
 _LARGEST = 2**32 - 1
 
 
@@ -56,7 +57,7 @@ class Load:
         The gap is random, because a fixed one could hit only the inner calls, time after time.
         """
         self._marked += 1
-        must_mark = self.nests or self._marked < _MARK_EVERY
+        must_mark = self.nests or self._marked < _FIRST_MARKED
         return 0 if must_mark else int(self._shared.random() * 2 * _MARK_EVERY)
 
     def admits(self, now: float) -> bool:
