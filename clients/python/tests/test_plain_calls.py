@@ -15,6 +15,7 @@ from test_limited import SHED, show
 from test_shedding import passes
 
 from brama import Circuit, Client
+from brama._admission import load
 from brama._admission.work_queue import WorkQueue
 from brama._api.attempt import outer_calls
 from brama._outcome import summary
@@ -22,12 +23,18 @@ from brama._session.runtime import Runtime
 from support import throw
 
 
+@pytest.fixture(autouse=True)
+def short_gaps(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A report marks a call too, so the tests must see several gaps before the next one."""
+    monkeypatch.setattr(load, "_MARK_EVERY", 64)
+
+
 def is_marked() -> bool:
     return bool(outer_calls.get())
 
 
 def warm(client: Client) -> Circuit:
-    """An adaptive circuit whose next 1,024 calls are not marked."""
+    """An adaptive circuit whose next 64 calls are not marked."""
     circuit = show(client.circuit("pay"))
     circuit._gate().shared.random = lambda: 0.5
     assert [circuit.call(is_marked) for _ in range(64)] == 64 * [True]
@@ -47,8 +54,8 @@ def test_few_calls_are_marked_until_the_circuit_is_known_to_nest(brama_client: C
             return is_marked()
 
     call = circuit(is_marked) if style == "decorator" else block
-    assert sum(call() for _ in range(10_250)) == 10
-    for _ in range(1025):
+    assert sum(call() for _ in range(650)) == 10
+    for _ in range(65):
         circuit.call(circuit.call, int)
     assert all(call() for _ in range(200))
     assert circuit.call(lambda: passes(show(circuit, **SHED)))
