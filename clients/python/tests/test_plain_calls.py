@@ -14,12 +14,13 @@ from test_fast_paths import circuit_of, gate_with, unconnected
 from test_limited import SHED, show
 from test_shedding import passes
 
-from brama import Circuit, Client
+from brama import Circuit, Client, Policy
 from brama._admission import load
 from brama._admission.work_queue import WorkQueue
 from brama._api.attempt import outer_calls
 from brama._outcome import summary
 from brama._session.runtime import Runtime
+from conformance.expect import until
 from support import throw
 
 
@@ -59,6 +60,15 @@ def test_few_calls_are_marked_until_the_circuit_is_known_to_nest(brama_client: C
         circuit.call(circuit.call, int)
     assert all(call() for _ in range(200))
     assert circuit.call(lambda: passes(show(circuit, **SHED)))
+
+
+def test_a_report_ends_a_long_gap(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(load, "_MARK_EVERY", 10**9)
+    circuit = client.circuit("long-gap", Policy(adaptive=True))
+    for _ in range(3):
+        until(lambda: all(circuit.call(is_marked) for _ in range(100)), False)
+        assert client.flush()
+        assert circuit.call(is_marked)
 
 
 def test_unmarked_calls_take_slots_under_a_limit_that_begins_later(brama_client: Client) -> None:
