@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use brama_tls::{Accepted, NodeTls, Stream as Transport};
+use brama_tls::{Accepted, NodeTls};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, Stream, StreamExt as _};
@@ -168,7 +168,7 @@ impl Acceptor {
             self.waiting.add(spare, self.limit.max_spare() / 2);
         }
         let Some(tls) = self.tls.clone() else {
-            let stream = Transport::Plain(stream);
+            let stream = brama_tls::Plain(stream);
             return Some(Connection::new(stream, slot, &self.cut, from.ip(), None));
         };
         let handshake = encrypt(stream, from, slot, tls, self.cut.clone()).boxed();

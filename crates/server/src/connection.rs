@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use brama_tls::{Identity, Stream};
+use brama_tls::{Identity, Stream, tcp_of};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
@@ -64,7 +64,7 @@ impl Connection {
     ) -> Self {
         // Otherwise a response can wait 40 ms for the client's delayed acknowledgement. If this
         // fails, the client has disconnected already, and the first read reports that.
-        if let Err(error) = stream.tcp().set_nodelay(true) {
+        if let Err(error) = tcp_of(&stream).set_nodelay(true) {
             tracing::debug!(%error, "cannot set TCP_NODELAY");
         }
         Self {
@@ -86,7 +86,7 @@ impl Connection {
         Remote {
             address: self.address,
             identity: self.identity.take(),
-            is_encrypted: matches!(self.stream, Stream::Tls(_)),
+            is_encrypted: matches!(self.stream, brama_tls::Tls(_)),
         }
     }
 
@@ -135,7 +135,7 @@ impl Connection {
             return written;
         };
         if timers.begins_to_expect_reads() {
-            limit_unread_time(self.stream.tcp());
+            limit_unread_time(tcp_of(&self.stream));
         }
         if written.is_ready() {
             timers.on_write(cx);

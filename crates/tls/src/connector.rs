@@ -21,7 +21,7 @@ use crate::client::ClientTls;
 use crate::error::{explain, tls_cause};
 use crate::identity::{Identity, Subject, describe};
 use crate::node::NodeTls;
-use crate::stream::Stream;
+use crate::stream::{Plain, Stream, Tls};
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -150,7 +150,7 @@ where
             };
             let stream = tcp().await?.into_inner();
             let stream = match encrypt(stream, config, uri.host().unwrap_or_default(), &expected).await {
-                Err(ConnectError::Plain) if allows_plain => Stream::Plain(tcp().await?.into_inner()),
+                Err(ConnectError::Plain) if allows_plain => Plain(tcp().await?.into_inner()),
                 stream => stream?,
             };
             Ok(TokioIo::new(stream))
@@ -177,7 +177,7 @@ async fn encrypt(
     let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let certificate = certificate.ok_or_else(other_host)?;
     check(certificate, expected, &name)?;
-    Ok(Stream::Tls(Box::new(TlsStream::Client(stream))))
+    Ok(Tls(Box::new(TlsStream::Client(stream))))
 }
 
 /// Whether the other side answered the first message with something else, or closed the connection.

@@ -34,4 +34,4 @@ pub use expiry::Expiry;
 pub use files::{CertificateFiles, PemFile, SUPPORTED_KEYS, provider, public_key, read_pem};
 pub use identity::{Identity, Subject};
 pub use node::{Accepted, NodeTls};
-pub use stream::Stream;
+pub use stream::{Plain, Stream, Tls, tcp_of};

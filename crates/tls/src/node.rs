@@ -18,7 +18,7 @@ use crate::identity::Identity;
 use crate::node_certificates::{Contents, NodeCertificates};
 use crate::refusal::{close, refuse};
 use crate::refusal_log::{Port, RefusalLog};
-use crate::stream::Stream;
+use crate::stream::{Plain, Stream, Tls};
 
 /// The first byte of a TLS connection.
 const TLS_HANDSHAKE: u8 = 22;
@@ -168,7 +168,7 @@ impl NodeTls {
             }
             self.shared.plain_connections.fetch_add(1, Relaxed);
             return Ok(Accepted {
-                stream: Stream::Plain(stream),
+                stream: Plain(stream),
                 identity: None,
             });
         }
@@ -183,7 +183,7 @@ impl NodeTls {
         let certificates = stream.get_ref().1.peer_certificates();
         let identity = certificates.and_then(|chain| Identity::of(chain.first()?));
         Ok(Accepted {
-            stream: Stream::Tls(Box::new(TlsStream::Server(stream))),
+            stream: Tls(Box::new(TlsStream::Server(stream))),
             identity,
         })
     }

@@ -144,7 +144,7 @@ async fn a_node_that_allows_plain_connections_finds_out_what_others_speak() {
         }
     });
     let mut stream = connect(&old, Some(3), port).await.unwrap();
-    assert!(matches!(stream, Stream::Plain(_)));
+    assert!(matches!(stream, crate::Plain(_)));
     assert_eq!(exchange(&mut stream).await.unwrap(), 8);
     assert!(matches!(
         connect(&new, Some(3), port).await,
@@ -152,7 +152,7 @@ async fn a_node_that_allows_plain_connections_finds_out_what_others_speak() {
     ));
     assert!(matches!(
         connect(&old, Some(2), new_port).await,
-        Ok(Stream::Tls(_))
+        Ok(crate::Tls(_))
     ));
 }
 

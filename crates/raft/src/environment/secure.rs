@@ -8,7 +8,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tonic::transport::{Channel, Endpoint};
 
-use brama_tls::{Accepted, NodeTls, Stream};
+use brama_tls::{Accepted, NodeTls};
 
 use super::{
     BoxFuture, Environment, Incoming, MAX_PORT_DESCRIPTORS, PREFACE_TIMEOUT, PeerStream, accept_http2,
@@ -86,7 +86,7 @@ async fn accept(
     };
     let Accepted { stream, identity } = accepted;
     match (stream, identity) {
-        (Stream::Plain(stream), _) => accept_http2(Ok(stream), permits).await,
+        (brama_tls::Plain(stream), _) => accept_http2(Ok(stream), permits).await,
         (stream, Some(identity)) => Some(Ok(PeerStream {
             certificate: Some(identity.into()),
             _permit: Some(permits.try_acquire_owned().ok()?),

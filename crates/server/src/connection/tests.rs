@@ -64,7 +64,7 @@ async fn writes_for(calls: usize, bytes: usize, delay: Duration) -> usize {
     client.set_nodelay(true).unwrap();
     let (stream, from) = listener.accept().await.unwrap();
     let mut connection = Connection::new(
-        Stream::Plain(stream),
+        brama_tls::Plain(stream),
         Arc::new(ConnectionLimit::new(10, 4, false)).accept().unwrap(),
         &CancellationToken::new(),
         from.ip(),
