@@ -5,156 +5,55 @@ defmodule Brama.Outcome.ClientErrorTables do
   # The status codes of gRPC that are client errors.
   @spec grpc_codes() :: [String.t()]
   def grpc_codes do
-    [
-      "ABORTED",
-      "ALREADY_EXISTS",
-      "FAILED_PRECONDITION",
-      "INVALID_ARGUMENT",
-      "NOT_FOUND",
-      "OUT_OF_RANGE"
-    ]
+    ["ABORTED", "ALREADY_EXISTS", "FAILED_PRECONDITION", "INVALID_ARGUMENT", "NOT_FOUND"] ++
+      ["OUT_OF_RANGE"]
   end
 
   # The codes with which providers refuse an API key, in lower case without underscores.
   @spec revoked_keys() :: [String.t()]
   def revoked_keys do
-    [
-      "accessdeniedexception",
-      "apikeyexpired",
-      "apikeyinvalid",
-      "authenticationerror",
-      "expiredtoken",
-      "expiredtokenexception",
-      "invalidapikey",
-      "invalidclient",
-      "invalidsignatureexception",
-      "invalidtoken",
-      "keyinvalid",
-      "unrecognizedclientexception"
-    ]
+    ["accessdeniedexception", "apikeyexpired", "apikeyinvalid", "authenticationerror"] ++
+      ["expiredtoken", "expiredtokenexception", "invalidapikey", "invalidclient"] ++
+      ["invalidsignatureexception", "invalidtoken", "keyinvalid"] ++
+      ["unrecognizedclientexception"]
   end
 
   # The SQLSTATEs of client errors. One with two characters stands for its class.
   @spec sqlstates() :: [String.t()]
   def sqlstates do
-    [
-      "02000",
-      "P0002",
-      "23",
-      "40002",
-      "44000",
-      "22",
-      "40001",
-      "40P01"
-    ]
+    ["02000", "P0002", "23", "40002", "44000", "22", "40001", "40P01"]
   end
 
   # The members of those classes that are not client errors.
   @spec other_sqlstates() :: [String.t()]
   def other_sqlstates do
-    [
-      "22000",
-      "2200H"
-    ]
+    ["22000", "2200H"]
   end
 
   # The error numbers of MySQL and MariaDB.
   @spec mysql() :: [pos_integer()]
   def mysql do
-    [
-      1329,
-      1022,
-      1048,
-      1062,
-      1169,
-      1216,
-      1217,
-      1364,
-      1369,
-      1451,
-      1452,
-      1557,
-      1586,
-      1761,
-      1762,
-      1859,
-      3819,
-      4025,
-      1139,
-      1263,
-      1264,
-      1265,
-      1267,
-      1292,
-      1365,
-      1366,
-      1367,
-      1406,
-      1411,
-      1416,
-      1441,
-      1690,
-      3140,
-      1213,
-      3572
-    ]
+    [1329, 1022, 1048, 1062, 1169, 1216, 1217, 1364, 1369, 1451, 1452, 1557, 1586, 1761] ++
+      [1762, 1859, 3819, 4025, 1139, 1263, 1264, 1265, 1267, 1292, 1365, 1366, 1367, 1406] ++
+      [1411, 1416, 1441, 1690, 3140, 1213, 3572]
   end
 
   # The primary result codes of SQLite, which are the low byte of an extended code.
   @spec sqlite() :: [pos_integer()]
   def sqlite do
-    [
-      19,
-      18,
-      20
-    ]
+    [19, 18, 20]
   end
 
   # The error codes of MongoDB.
   @spec mongodb() :: [pos_integer()]
   def mongodb do
-    [
-      121,
-      11000,
-      11001,
-      12582,
-      2,
-      14,
-      28,
-      40,
-      52,
-      53,
-      66,
-      241,
-      10334,
-      16755,
-      51091,
-      112
-    ]
+    [121, 11000, 11001, 12582, 2, 14, 28, 40, 52, 53, 66, 241, 10334, 16755, 51091, 112]
   end
 
   # The error numbers of SQL Server.
   @spec sql_server() :: [pos_integer()]
   def sql_server do
-    [
-      515,
-      547,
-      2601,
-      2627,
-      220,
-      232,
-      241,
-      242,
-      245,
-      248,
-      2628,
-      8114,
-      8115,
-      8134,
-      8152,
-      8169,
-      1205,
-      3960
-    ]
+    [515, 547, 2601, 2627, 220, 232, 241, 242, 245, 248, 2628, 8114, 8115, 8134, 8152] ++
+      [8169, 1205, 3960]
   end
 end
