@@ -86,7 +86,7 @@ func TestEachLayerKnowsOnlyWhatIsBelowIt(t *testing.T) {
 		}
 		files[filepath.Dir(path)]++
 		// The driver of the conformance suite and the generator of the reference are programs.
-		if parts := strings.Split(filepath.ToSlash(path), "/"); parts[0] == "internal" && parts[1] != "driver" && parts[1] != "reference" {
+		if parts := strings.Split(filepath.ToSlash(path), "/"); parts[0] == "internal" && parts[1] != "driver" {
 			if l, isLayer := layers[parts[1]]; isLayer {
 				l.check(t, path)
 			} else {

@@ -1,5 +1,5 @@
 // Reference writes the documentation of the client's public packages as static HTML, with the
-// examples of their tests. It runs in the folder of the module, and takes the folder to write to.
+// examples of their tests. It runs in clients/go, and takes the folder to write to.
 //
 // The package go/doc does the work, as it does for `go doc` and pkgsite. Those make no static pages.
 package main
