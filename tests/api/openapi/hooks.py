@@ -1,6 +1,7 @@
 """Rules that a JSON schema cannot express. Valid requests follow them."""
 
 import itertools
+import re
 import time
 from collections.abc import Iterator
 from typing import Any
@@ -46,14 +47,16 @@ def before_call(
     # Random bytes must be invalid, and the node takes white space for an empty body.
     if isinstance(case.body, bytes) and not case.body.strip():
         case.body += b"?"
+    # A future revision rightly gets a 503. An invalid request can have one too, because its invalid
+    # part may be a parameter that the URL omits, such as an empty list.
+    if case.query and re.fullmatch(r"at_least:\d+", str(case.query.get("consistency"))):
+        case.query["consistency"] = "at_least:1"
     meta = case.meta
     if meta is None or meta.generation.mode is not GenerationMode.POSITIVE:
         return
     query, headers, body = case.query or {}, case.headers or {}, case.body
-    # Only the node makes tokens, and no state has a revision of the future.
+    # Only the node makes tokens.
     query.pop("page_token", None)
-    if str(query.get("consistency", "")).startswith("at_least"):
-        del query["consistency"]
     # Tenths need a range of at most an hour, and no history begins over 366 days ago.
     if "tenths" in query:
         query["length_ms"] = 3_600_000
