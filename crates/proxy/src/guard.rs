@@ -5,7 +5,7 @@
 //! | has a whole response, or its caller leaves a flowing body | [`OwnedPermit::responded`] says |
 //! | has no response, a cut one, or an [error event](crate::message::events) | a failure |
 //! | loses its caller while it waits for the upstream | cancelled, which only the throttle counts |
-//! | is a [redirect](crate::redirects) that its caller follows | a part of the next call |
+//! | is a [redirect](redirects) that its caller follows | a part of the next call |
 //! | ends in another way before the first byte of a good body | ignored |
 //!
 //! Many servers send good headers before they begin the work, so these alone do not count as an
