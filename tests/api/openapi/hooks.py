@@ -49,7 +49,8 @@ def before_call(
         case.body += b"?"
     # A future revision rightly gets a 503. An invalid request can have one too, because its invalid
     # part may be a parameter that the URL omits, such as an empty list.
-    if case.query and re.fullmatch(r"at_least:\d+", str(case.query.get("consistency"))):
+    valid = "at_least:[0-9]{1,19}"
+    if case.query and re.fullmatch(valid, str(case.query.get("consistency"))):
         case.query["consistency"] = "at_least:1"
     meta = case.meta
     if meta is None or meta.generation.mode is not GenerationMode.POSITIVE:
