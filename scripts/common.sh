@@ -30,6 +30,12 @@ digest() {
   sha256sum | cut -c 1-24
 }
 
+# `cargo_with_huge_pages ARGUMENT..`: huge pages make rustc faster, above all in a virtual machine.
+# The variable is not exported, because it would also change Redis, a peer in the benchmarks.
+cargo_with_huge_pages() {
+  MALLOC_CONF=thp:always,metadata_thp:always cargo "$@"
+}
+
 # `debug_cargo COMMAND ARGUMENT..`: Cargo for the debug build that all scripts share.
 #
 # It selects the whole workspace, and callers select at least one test. With another selection,
@@ -39,7 +45,7 @@ debug_cargo() {
   local wrapper='' profile=${BRAMA_PROFILE:-test}
   [ "$profile" != test ] || { mkdir -p "$target" && : > "$target/test-profile"; }
   if clippy-driver --version > /dev/null 2>&1; then wrapper=$project/scripts/rustc; fi
-  RUSTC_WORKSPACE_WRAPPER=$wrapper cargo "$1" --profile "$profile" --workspace --locked \
+  RUSTC_WORKSPACE_WRAPPER=$wrapper cargo_with_huge_pages "$1" --profile "$profile" --workspace --locked \
     --no-default-features --features brama-cli/failpoints "${@:2}"
 }
 

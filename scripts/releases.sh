@@ -67,7 +67,8 @@ build_commit() {
   fi
   # The wrapper gives the old crates other file names than the current ones, even with one version.
   (cd "$source" && CARGO_BUILD_BUILD_DIR=$target RUSTC_WORKSPACE_WRAPPER=/usr/bin/env \
-    cargo build --workspace --bin brama "${flags[@]}" --quiet --target-dir "$kept/target") || return
+    cargo_with_huge_pages build --workspace --bin brama "${flags[@]}" --quiet \
+    --target-dir "$kept/target") || return
   rm -rf "$source"
   cp "$kept/target/$2/brama" "$commit_binary.$$" && mv "$commit_binary.$$" "$commit_binary"
 }
