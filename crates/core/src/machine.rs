@@ -1,6 +1,6 @@
 //! The state machine: the replicated state, and how commands change it.
 //!
-//! Nothing here depends on anything but the state and the entry, as the [crate](crate) requires:
+//! Nothing here depends on anything but the state and the entry, as the [crate] requires:
 //! an entry contains its time, ids come with the command, and all maps are ordered.
 //!
 //! # Path of a command

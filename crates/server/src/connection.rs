@@ -1,4 +1,4 @@
-//! One client connection. It ends when its client is [idle](idle), or the node stops.
+//! One client connection. It ends when its client is [idle], or the node stops.
 
 pub(crate) mod eviction;
 pub(crate) mod graceful;
