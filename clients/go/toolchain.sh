@@ -8,9 +8,6 @@ export CC=${CC:-cc}
 
 # Whether Go 1.27 or later is there. Installs it if it can, unless BRAMA_INSTALL is `no`.
 have_go() {
-  go env GOVERSION 2> /dev/null | grep -qE '^go1\.(2[7-9]|[3-9][0-9])' ||
-    have_conda go-nocgo=1.27 || return
-  # Only a debugger reads DWARF. All builds leave it out, so that they still share one cache.
-  GOFLAGS="-gcflags=all=-dwarf=false -ldflags=-w $(go env GOFLAGS)"
-  export GOFLAGS
+  go env GOVERSION 2> /dev/null | grep -qE '^go1\.(2[7-9]|[3-9][0-9])' && return
+  have_conda go-nocgo=1.27
 }
