@@ -60,7 +60,7 @@ build $half build-old-node build_old_node
 step standard spare format scripts/lint --format
 needs=build-tests locks=cargo step standard spare lints scripts/lint --clippy
 needs=build-tests step standard $((cores * 100)) crates \
-  env BRAMA_INSTALL=no PROPTEST_RNG_SEED=$fixed_seed scripts/run-tests $((4 * cores)) '^product '
+  env BRAMA_INSTALL=no PROPTEST_RNG_SEED=$fixed_seed scripts/run-tests $((3 * cores)) '^product '
 # Beside the other tests, the minute would have a third of the faults.
 needs=build-faults step standard alone faults \
   env BRAMA_INSTALL=no BUILD=debug scripts/faults --minutes 1 --seed $fixed_seed
